@@ -27,7 +27,13 @@ from hsmctl.net.answers import CollectedAnswers, MissingData, SharedAnswers, ask
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import explain, load
 from hsmctl.net.io.aws_network import AwsNetwork
-from hsmctl.net.needed_objects import AnswersSoFar, NeededObject, client_objects, fully_listed_groups_and_subnets
+from hsmctl.net.needed_objects import (
+    AnswersSoFar,
+    NeededObject,
+    client_objects,
+    fully_listed_groups_and_subnets,
+    searched_links,
+)
 from hsmctl.net.next_queries import needed_objects
 from hsmctl.net.other_accounts import drop_incomplete_sections
 from hsmctl.net.place_search import PlaceSearch
@@ -64,7 +70,7 @@ class Collection:
     """The time of the earliest response."""
     newest: datetime
     listed: tuple[str, ...] = ()
-    """The security groups and subnets of which all interfaces were read."""
+    """The security groups and subnets of which all interfaces were read, and the links that were searched for."""
     other_clients: tuple[Client, ...] | None = ()
     """The further registered clients whose paths were read to try a fix; None if that failed."""
     doubts: Mapping[str, str] = field(default_factory=dict)
@@ -249,7 +255,10 @@ class NetCollector(Service):
             calls=network.calls - calls_before,
             oldest=times[0],
             newest=times[-1],
-            listed=fully_listed_groups_and_subnets(answers.requested),
+            listed=(
+                *fully_listed_groups_and_subnets(answers.requested),
+                *searched_links(ends.clients, ends.region, answers.requested),
+            ),
             doubts=doubts,
         )
 

@@ -21,7 +21,7 @@ from hsmctl.net.rules.endpoint import Client
 from hsmctl.net.rules.finding import SAME_VPC, FindingCode, HopKind, NetFinding, PairResult
 from hsmctl.net.rules.link_advice import link_advice
 from hsmctl.net.rules.link_history import LinkHistory, link_history
-from hsmctl.net.rules.links import Link, peering_links, site_links, with_lost_routes
+from hsmctl.net.rules.links import Link, gone_links, peering_links, site_links, with_lost_routes
 from hsmctl.net.rules.locate import locate_client, locate_hsm
 
 _HIDING_LINKS = (
@@ -65,7 +65,8 @@ def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tup
             kept = links_by_name.setdefault(link.name, link)
             if link.is_unusable and (kept.takes_over or not kept.is_unusable):
                 links_by_name[link.name] = link
-        links_by_client[client.name] = tuple(links_by_name.values())
+        links = links_by_name.values()
+        links_by_client[client.name] = (*links, *gone_links(client_pairs, links))
     return links_by_client
 
 

@@ -14,6 +14,7 @@ from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.aws_query import CLIENT_VPN_DETAILS, JsonObject, NetworkKind, SelectBy
 from hsmctl.net.rules.client_vpn import ClientVpn
 from hsmctl.net.rules.endpoint import Client, ClientKind, Interface
+from hsmctl.net.rules.gone_links import is_vpn_id, known_links
 from hsmctl.net.rules.security_group import Permission
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_gateway import Attachment
@@ -134,6 +135,11 @@ class NeededObjects:
             self.add(NetworkKind.DX_ASSOCIATIONS, region, SelectBy.BY_GATEWAY, attachment.gateway_id)
             self._add_direct_connect(region, {attachment.resource_id})
 
+    def add_named_links(self, link_ids: Iterable[str], region: str) -> None:
+        """Search for those of a client's links that no gateway has shown so far, to learn whether they are gone."""
+        known_ids = {link.id for link in known_links(self._answers.snapshot)}
+        self.all |= {_link_search(link_id, region) for link_id in link_ids if link_id not in known_ids}
+
     def add_client_vpn(self, vpn: ClientVpn) -> None:
         """Ask for the subnets, routes, rules and interfaces of a Client VPN endpoint."""
         for kind in CLIENT_VPN_DETAILS:
@@ -198,6 +204,18 @@ def fully_listed_groups_and_subnets(requested: Iterable[NeededObject]) -> tuple[
     """Return the security groups and subnets whose interfaces were requested."""
     selections = ((NetworkKind.INTERFACES, SelectBy.BY_GROUP), (NetworkKind.INTERFACES, SelectBy.BY_SUBNET))
     return tuple(sorted({value for kind, _, select_by, value in requested if (kind, select_by) in selections}))
+
+
+def searched_links(clients: Iterable[Client], region: str, requested: Collection[NeededObject]) -> list[str]:
+    """Return the links in the clients' settings that were searched for in this region."""
+    link_ids = {link_id for client in clients for link_id in client.links}
+    return sorted(link_id for link_id in link_ids if _link_search(link_id, region) in requested)
+
+
+def _link_search(link_id: str, region: str) -> NeededObject:
+    if is_vpn_id(link_id):
+        return NetworkKind.VPNS, region, SelectBy.BY_ID, link_id
+    return NetworkKind.VIRTUAL_INTERFACES, region, SelectBy.ALL, ""
 
 
 def _concerns_hsm_ports(rule: Permission) -> bool:

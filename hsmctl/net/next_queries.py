@@ -169,6 +169,7 @@ class _Round:
                     self._follow_outside(client_end, hsm)
                     if client.links:  # they need not be on the reply's way
                         self._follow_site_gateways(hsm.vpc_id, client_end)
+                        self._needed.add_named_links(client.links, self._ends.region)
 
     def _query_sending_nat_gateways(self, client: Client) -> None:
         """Ask for the NAT gateways that may send from a client's range. Their paths are those of their subnets."""

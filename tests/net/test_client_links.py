@@ -6,6 +6,7 @@ import pytest
 from support.command_run import hsmctl
 from support.net import organization
 from support.net.connectivity import ask, finding, row, scenario
+from support.net.inspected_networks import add_nat_instance
 from support.net.net_cli import data_of, net, world_of
 from support.net.network_cases import SITE
 from support.net.network_rows import attachment, route, transit_route, vpn
@@ -17,6 +18,7 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind
 from hsmctl.net.rules.finding import FindingCode
+from hsmctl.net.rules.missing_data import ACTIONS
 
 BRANCH = "10.50.0.0/16"
 DOWN = {"Status": "DOWN", "AcceptedRouteCount": 0}
@@ -340,3 +342,73 @@ def test_no_route_is_changed_if_the_other_clients_cannot_be_read(tmp_path, kind,
     ran = net(world, tmp_path, "explain", "--client", "eni-c", clients=(ClientEntry(name="other", source="i-n"),))
     assert ran.code == 1
     assert "--add-subnet-ids" not in ran.out
+
+
+def behind_nat_instance(*, is_listed=False):
+    """A transit gateway's VPN is deleted with its routes, so that the replies fall to a NAT instance."""
+    document = add_nat_instance(scenario("transit-vpn"), "vpc-h", "10.0.30.0/28", "rtb-h")
+    snapshot = document["snapshot"]
+    table = row(document, "RouteTables", "rtb-h")
+    table["Routes"] = [entry for entry in table["Routes"] if "TransitGatewayId" not in entry]
+    routes(document).pop()
+    snapshot["TransitGatewayAttachments"].remove(row(document, "TransitGatewayAttachments", "vpn-1"))
+    row(document, "VpnConnections", "vpn-1")["State"] = "deleted"
+    if not is_listed:
+        snapshot["VpnConnections"].clear()
+    return document
+
+
+def path_severities(world, links=("vpn-1",)):
+    clients = (ClientEntry(name="dc", source=SITE, links=links),)
+    context = Context(name="prod", account_id=ACCOUNT, region="us-east-1", clients=clients)
+    (cluster,) = hsmctl(world, "status", "-o", "json", context=context).document["data"]["clusters"]
+    return [found["severity"] for found in cluster["findings"] if found["topic"] == "reach"]
+
+
+@pytest.mark.parametrize(("link", "is_listed"), [("vpn-1", True), ("vpn-1", False), ("dxvif-1", False)])
+def test_a_named_link_that_is_gone_is_one_problem_behind_an_appliance(link, is_listed):
+    document = behind_nat_instance(is_listed=is_listed)
+    assert path_severities(world_of(document), ()) == ["ok"]
+    assert path_severities(world_of(document), (link,)) == ["warning"]
+    assert run(document, "links", links=(link,)).code == 1
+
+
+@pytest.mark.parametrize("kind", [NetworkKind.VPNS, NetworkKind.TRANSIT_GATEWAYS])
+def test_a_named_link_that_cannot_be_read_is_not_called_gone(kind):
+    world = world_of(behind_nat_instance())
+    read = world.network.read
+    failure = NetworkFailure(action=ACTIONS[kind], why="not authorized", denied=True)
+    world.network.read = lambda query: failure if query.kind is kind else read(query)
+    assert "warning" not in path_severities(world)
+
+
+def in_other_account(document):
+    row(document, "TransitGateways", "tgw-1")["OwnerId"] = "444455556666"
+
+
+def still_attached(document):
+    document["snapshot"]["TransitGatewayAttachments"].append(attachment("att-2", "vpn", "vpn-1"))
+
+
+def behind_unread_peer(document):
+    document["snapshot"]["TransitGatewayAttachments"].append(attachment("att-2", "peering", "tgw-far"))
+
+
+def behind_cloud_wan(document):
+    to_core = {"DestinationCidrBlock": "172.16.0.0/12", "CoreNetworkArn": "arn:core-network-1", "State": "active"}
+    row(document, "RouteTables", "rtb-h")["Routes"].append(to_core)
+
+
+@pytest.mark.parametrize("hide", [in_other_account, still_attached, behind_unread_peer, behind_cloud_wan])
+def test_a_named_link_that_may_be_out_of_sight_is_not_called_gone(hide):
+    document = behind_nat_instance()
+    hide(document)
+    assert "no longer has" not in run(document, "explain", links=("vpn-1",)).err
+
+
+def test_the_printed_setting_ends_the_problem_of_a_replaced_link():
+    document = scenario("transit-vpn")
+    ran = run(document, "links", links=("vpn-old",))
+    assert ran.code == 6
+    assert "config set clients.dc.links vpn-1" in ran.err
+    assert path_severities(world_of(document), ("vpn-1",)) == ["ok"]

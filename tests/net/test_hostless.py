@@ -319,3 +319,15 @@ def test_exposure_says_how_to_accept_the_subnet_that_the_fix_for_a_group_admits(
     assert "subnet-tasks has hosts of the client sg-task" in out
     assert "clients.NAME.source subnet-tasks" in out
     assert data_of(document, "exposure", "sg-task", "subnet-tasks")["verdict"] == "closed"
+
+
+@pytest.mark.parametrize("is_deleted", [True, False], ids=["deleted", "without a route"])
+def test_a_range_whose_nat_gateway_no_longer_sends_is_not_called_allowed(is_deleted):
+    document = private_nat_as_client()
+    assert check(document, "10.1.9.0/24").verdict == "reachable"
+    table = row(document, "RouteTables", "rtb-c")
+    table["Routes"] = [route for route in table["Routes"] if "NatGatewayId" not in route]
+    if is_deleted:
+        document["snapshot"]["NatGateways"].clear()
+        document["snapshot"]["NetworkInterfaces"].remove(row(document, "NetworkInterfaces", "eni-nat"))
+    assert doubts(check(document, "10.1.9.0/24")) == {Invisible.NO_HOSTS}

@@ -242,7 +242,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
     NetworkKind.VPNS: AwsOperation(
         operation="DescribeVpnConnections",
         rows=("VpnConnections",),
-        ask={SelectBy.BY_GATEWAY: _requests_by_gateway},
+        ask={SelectBy.BY_GATEWAY: _requests_by_gateway, SelectBy.BY_ID: _by_filters("vpn-connection-id")},
         kept=_fields("""VpnConnectionId VpnGatewayId TransitGatewayId CoreNetworkArn State Options StaticRoutesOnly
             LocalIpv4NetworkCidr RemoteIpv4NetworkCidr LocalIpv6NetworkCidr RemoteIpv6NetworkCidr TunnelInsideIpVersion
             TransportTransitGatewayAttachmentId Routes DestinationCidrBlock VgwTelemetry OutsideIpAddress Status

@@ -152,8 +152,8 @@ class _PairCheck:
         in a VPC but in none of its subnets (`is_unused`) are skipped, unless there are no others. So are the empty
         subnets of a range that only pods use, because a pod there would have its node's address too.
 
-        A range without any host raises no alarm, because nothing shows which subnets and addresses its hosts will use.
-        But if private NAT gateways send from it, their addresses stand for the range.
+        A range without any host is not checked: nothing shows which subnets and addresses its hosts will use, nor
+        whether it has lost a NAT gateway. But if private NAT gateways send from it, their addresses stand for it.
         """
         try:
             parts = split_range(cidr, self._snapshot.prefixes())
@@ -178,7 +178,7 @@ class _PairCheck:
             elif pod_vpc_ids.isdisjoint(subnet.vpc_id for subnet in self._snapshot.subnets_at(part.address)):
                 results[part] = self._check_empty_part(part, vacancy)
         pairs = self._merge_results(results)
-        if is_vacant and self._is_false_alarm(pairs):
+        if is_vacant and self._concern_no_host(pairs):
             sentence = f"no host is in {self.client.name} now. To check a future host, give its address as the client."
             pairs = self._unchecked_results(_no_hosts_finding(self.client.name, sentence))
         if has_gateways(self._snapshot, self.client, cidr):
@@ -197,11 +197,9 @@ class _PairCheck:
                 results[min(by_address)] = tuple(merge_alternatives(pairs, NetSeverity.DEGRADED) for pairs in by_port)
         return results
 
-    def _is_false_alarm(self, pairs: Sequence[PairResult]) -> bool:
-        """Return whether the results for a vacant range report a fault that concerns no host."""
-        if self._query.expects_hosts or all(pair.visible_verdict is NetVerdict.REACHABLE for pair in pairs):
-            return False
-        return not may_be_on_premises(pairs)  # AWS does not show the hosts of a site
+    def _concern_no_host(self, pairs: Sequence[PairResult]) -> bool:
+        """Return whether the results for a vacant range are about no host. AWS does not show the hosts of a site."""
+        return not (self._query.expects_hosts or may_be_on_premises(pairs))
 
     def _nearest_members(self, part: Cidr, candidates: Sequence[Endpoint]) -> list[Endpoint]:
         """Return the members of a part that are meant if several VPCs have its addresses."""

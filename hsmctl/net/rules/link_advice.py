@@ -44,7 +44,10 @@ def link_advice(client: Client, name: str, pairs: Sequence[PairResult], links: S
     is_unplaced = all(link.serves is not Serves.YES and link.state is not LinkState.DOWN for link in site_links)
     codes = {finding.code for pair in pairs for finding in pair.findings}
     value: str = NAMES
-    if not_found:
+    if not_found and not_found.decides:
+        sentence = f"{not_found.sentence} If it was deleted on purpose, name the present links"
+        value = ",".join(sorted(link_ids - set(not_found.evidence))) or NAMES
+    elif not_found:
         sentence = f"{not_found.sentence} If it is deleted"
     elif FindingCode.LINK_SUMMARY_ROUTE in codes or (failing_ids and is_unplaced and not is_carried):
         sentence = "the routes do not show which VPNs or virtual interfaces lead there. To name them"

@@ -7,7 +7,7 @@ network) are found by following the HSM's reply through the network snapshot.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import StrEnum
@@ -26,6 +26,7 @@ from hsmctl.net.rules.finding import (
     PairResult,
     verdict_of,
 )
+from hsmctl.net.rules.gone_links import is_vpn_id
 from hsmctl.net.rules.hidden_owners import add_reason
 from hsmctl.net.rules.on_premises import (
     SiteLinks,
@@ -64,8 +65,9 @@ _ROUTING_FAULTS = MISSING_ROUTES | frozenset(
     }
 )
 """The finding codes which mean that a link does not carry a prefix, although it may be up."""
-LINK_FAULTS = frozenset(code for code in FindingCode if code.name.startswith(("VPN_", "DX_"))) - _ROUTING_FAULTS
-"""The codes of the findings about VPN connections and Direct Connect that are down."""
+_OF_SITE_LINKS = frozenset(code for code in FindingCode if code.name.startswith(("VPN_", "DX_")))
+LINK_FAULTS = (_OF_SITE_LINKS - _ROUTING_FAULTS) | {FindingCode.LINK_NOT_FOUND}
+"""The codes of the findings about VPN connections and Direct Connect that are down or gone."""
 _LOST_IN_AWS = frozenset(code for code in FindingCode if code.name.startswith(("RT_", "TGW_", "VGW_", "PCX_")))
 """The codes which, if they block, mean that AWS's routing does not join a link with an HSM."""
 
@@ -180,6 +182,17 @@ def peering_links(snapshot: Snapshot, pairs: Iterable[PairResult]) -> Iterator[L
             yield _without_route(_vpc_peering_link(snapshot, hop), why)
         elif hop.kind is HopKind.TRANSIT_GATEWAY_TABLE:
             yield from (_without_route(link, why) for link in _transit_peering_links(snapshot, hop))
+
+
+def gone_links(pairs: Iterable[PairResult], links: Collection[Link]) -> Iterator[Link]:
+    """Yield the links of a client's setting that are gone, unless they are among its other `links`."""
+    findings = (finding for pair in pairs for finding in pair.findings if finding.code is FindingCode.LINK_NOT_FOUND)
+    gone_ids = {link_id for finding in findings if finding.decides for link_id in finding.evidence}
+    in_use = tuple(link.name for link in links if link.in_use and link.kind in _KINDS.values())
+    for link_id in sorted(gone_ids - {link.id for link in links}):
+        kind = LinkKind.VPN_TUNNEL if is_vpn_id(link_id) else LinkKind.DIRECT_CONNECT
+        why = "AWS no longer has it."
+        yield Link(kind=kind, id=link_id, state=LinkState.DOWN, why=why, in_use=False, takes_over=in_use)
 
 
 def with_lost_routes(links: Sequence[Link], findings: Iterable[NetFinding]) -> Sequence[Link]:

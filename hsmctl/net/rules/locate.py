@@ -11,18 +11,18 @@ from typing import NamedTuple
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.text_format import list_names
 from hsmctl.net.rules.address_places import client_vpns_at, may_be_at_site, nearest_vpcs
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.client_vpn import ClientVpn
-from hsmctl.net.rules.direct_connect import VirtualInterface
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, NetSeverity, aws_command, make_finding
+from hsmctl.net.rules.gone_links import gone_link_ids, known_links
 from hsmctl.net.rules.hidden_owners import unread_owner_finding
 from hsmctl.net.rules.interface_roles import InterfaceRole
 from hsmctl.net.rules.missing_data import not_read_finding
 from hsmctl.net.rules.served_ranges import serves_other_part
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.vpn import Vpn
 
 
 class Located(NamedTuple):
@@ -153,8 +153,11 @@ def _locate_address(snapshot: Snapshot, client: Client, address: Address, family
 
 
 def _locate_behind_links(snapshot: Snapshot, site: Endpoint, client: Client) -> Located:
-    """Give a site the links of its settings. An outdated list is ignored, because it could hide a new backup."""
-    links: list[Vpn | VirtualInterface] = [*(snapshot.vpns or {}).values(), *(snapshot.virtual_interfaces or ())]
+    """Give a site the links of its settings. An outdated list is ignored, because it could hide a new backup.
+
+    A link that is gone degrades the path, whatever the routes show: behind an appliance, nothing else may tell of it.
+    """
+    links = known_links(snapshot)
     missing_ids = sorted(set(client.links) - {link.id for link in links if link.state != "deleted"})
     if not missing_ids:
         # A range may include several sites, whose links are not each other's backups.
@@ -165,6 +168,9 @@ def _locate_behind_links(snapshot: Snapshot, site: Endpoint, client: Client) -> 
     sentence = f"the client's setting links is ignored: {missing_ids[0]} is deleted or could not be read."
     fix = Command("net links", cluster=SAME_CLUSTER)
     finding = make_finding(FindingCode.LINK_NOT_FOUND, Direction.BOTH, sentence, evidence=missing_ids, fix=fix)
+    if gone_ids := gone_link_ids(snapshot, missing_ids):
+        sentence = f"the client's setting links names {list_names(gone_ids)}, which AWS no longer has."
+        finding = replace(finding, severity=NetSeverity.DEGRADED, sentence=sentence, evidence=tuple(gone_ids))
     return Located(site, (finding,))
 
 

@@ -105,7 +105,7 @@ class Snapshot:
     accounts: Accounts = field(compare=False, repr=False)
     """The account that collected the snapshot (`home`), and all whose resources were read (`read`)."""
     listed: frozenset[str] = frozenset()
-    """The security groups and subnets of which all interfaces were read."""
+    """The security groups and subnets of which all interfaces were read, and the links that were searched for."""
 
     @property
     def account(self) -> str:

@@ -39,6 +39,7 @@ _IDS = {
     NetworkKind.DX_ATTACHMENTS: "directConnectGatewayId",
     NetworkKind.DX_ASSOCIATIONS: "directConnectGatewayId",
     NetworkKind.CLIENT_VPNS: "ClientVpnEndpointId",
+    NetworkKind.VPNS: "VpnConnectionId",
 }
 
 
