@@ -27,6 +27,7 @@ from hsmctl.connection import Service
 from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
+from hsmctl.kms.expiry_notes import ExpiryNotes
 from hsmctl.kms.io.keys import AwsKmsKeys, ImportParameters
 from hsmctl.kms.keys import KEY_ID, KmsKeys, check_state, key_id_of, wait_step
 from hsmctl.kms.rules.actions import KmsAction
@@ -40,6 +41,7 @@ from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_record import key_inputs, key_of_inputs
 from hsmctl.token.rules.mechanism import Mechanism
+from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash
 from hsmctl.token.token_opener import find_one
@@ -86,6 +88,8 @@ class ImportInputs(KmsKeyInputs):
     """The name of the token that holds the key."""
     realm: str
     """The id of the token's cluster; empty if it has none. Journals store it under this name."""
+    kms_alias: str = ""
+    """The alias of the KMS key; empty if it has none, or an earlier release made the plan."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -131,7 +135,7 @@ class KmsImport(Service):
         replica = source.replica
         description = new.description or f"{key.identity} of {replica.cluster_id or replica.name}"
         new = replace(new, spec=key_spec(key), usage=key_usage(key, purpose), description=description)
-        steps = (*self.use(KmsKeys).creation_steps(new), *_import_steps(source, expires, None))
+        steps = (*self.use(KmsKeys).creation_steps(new), *_import_steps(source, expires, None, new.alias))
         return self._build_plan(source, new.alias or "a new KMS key", "kms-import", steps, expires)
 
     def plan_import_into(self, source: ImportSource, target: KmsKey, expires: datetime | None) -> Plan:
@@ -144,7 +148,7 @@ class KmsImport(Service):
             why = f"it is {target.spec} with origin {target.origin}, not {key_spec(source.key)} with origin EXTERNAL"
             raise Conflict(f"cannot import into {target.name}", why, "omit --into to create a KMS key")
         check_state(target, "import into", KmsKeyState.PENDING_IMPORT, KmsKeyState.ENABLED)
-        steps = _import_steps(source, expires, target.arn)
+        steps = _import_steps(source, expires, target.arn, next(iter(target.aliases), ""))
         return self._build_plan(source, target.name, target.key_id, steps, expires)
 
     def runners(self) -> Mapping[str, Runner]:
@@ -204,9 +208,10 @@ class KmsImport(Service):
         expires = datetime.fromisoformat(inputs.expires) if inputs.expires else None
         send = partial(kms.import_material, token=parameters.token, wrapped=wrapped, expires=expires)
         yield from when_visible(send, step, earlier_results)
-        self.journal.append(
-            IMPORT_RECORD, {**key_inputs(key), KEY_ID: key_id.rpartition("/")[2], "source_cluster": inputs.realm}
-        )
+        plain_id = key_id.rpartition("/")[2]
+        self.journal.append(IMPORT_RECORD, {**key_inputs(key), KEY_ID: plain_id, "source_cluster": inputs.realm})
+        name = inputs.kms_alias or plain_id
+        self.use(ExpiryNotes).note_import(plain_id, name, expires, uri_of(key.identity), inputs.realm)
         return {"expires": instant(expires) if expires else "never"}
 
     def _wrap_key(
@@ -242,7 +247,7 @@ class KmsImport(Service):
         return {"public_key": "the same in KMS and in the source"}
 
 
-def _import_steps(source: ImportSource, expires: datetime | None, key_id: str | None) -> tuple[Step, ...]:
+def _import_steps(source: ImportSource, expires: datetime | None, key_id: str | None, alias: str) -> tuple[Step, ...]:
     """Return the steps that import the key, wait until it is enabled, and compare its public key if known.
 
     Args:
@@ -256,6 +261,7 @@ def _import_steps(source: ImportSource, expires: datetime | None, key_id: str | 
         expires=expires.isoformat() if expires else "",
         on=replica.name,
         realm=replica.cluster_id or "",
+        kms_alias=alias,
     )
     import_step = Step(
         action=KmsAction.IMPORT_KMS_KEY,

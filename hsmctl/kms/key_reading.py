@@ -25,6 +25,7 @@ from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.key.admin_login.admins import Admins
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
+from hsmctl.kms.expiry_notes import ExpiryNotes
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.rules.key import KmsKey, KmsOrigin, key_reference
 from hsmctl.kms.rules.key_list import (
@@ -86,8 +87,9 @@ class KmsKeyReader(Service):
         keys, errors = self.all()
         entries = [store_entry(key, store) for store in stores for key in keys if key.store_id == store.store_id]
         imported_keys = [key for key in keys if key.origin == KmsOrigin.IMPORTED]
-        if imported and imported_keys:
-            imports = self._journal_records(IMPORT_RECORD)
+        imports = self._journal_records(IMPORT_RECORD) if imported_keys else ()
+        self.use(ExpiryNotes).note_listing(imported_keys, errors, imports)
+        if imported:
             entries += [imported_entry(key, imports, self.clock.now()) for key in imported_keys]
         return KmsKeyList(entries=tuple(entries), unknown=(_describe_errors(errors),) if errors else ())
 

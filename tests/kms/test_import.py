@@ -1,15 +1,24 @@
 """Keys of a real token go to KMS wrapped, and are the same keys there."""
 
+import re
 import secrets
+import shlex
 from base64 import b64decode
 from contextlib import nullcontext
+from datetime import timedelta
 from types import SimpleNamespace
 
 import pytest
+from support.command_run import hsmctl
 from support.key.key_token import HeldTokens
 from support.kms.kms_world import KmsWorld
+from support.state.memory_history import MemoryHistory
+from support.world import NOW, MemoryJournal
 
+from hsmctl.kms.rules.key import KmsKey
+from hsmctl.kms.rules.key_list import expiries_after_listing
 from hsmctl.lab.aws.protocol import AwsError
+from hsmctl.state.rules.kms_expiries import MaterialExpiry
 from hsmctl.token.rules.key import KeyKind, KeySpec
 from hsmctl.token.rules.mechanism import Mechanism
 
@@ -127,3 +136,65 @@ def test_a_key_is_imported_once_and_another_is_refused(world, token, kind, size,
     assert "its expiry" in world.run(f"{line} --expires never", 5).err
     assert "its expiry" in world.run(f"{line} --expires 2d", 5).err
     assert "mutually exclusive" in world.run(f"{line} --into once", 2).err
+
+
+def expiry_problems(world):
+    document = hsmctl(world, "status", "-o", "json", folder=world.folder).document
+    findings = document["data"]["clusters"][0]["findings"]
+    return [row["severity"] for row in findings if "key material of KMS key alias/soon" in row["says"]]
+
+
+@pytest.fixture
+def expiring(world, token, request):
+    """A world whose KMS key `soon` has five days left."""
+    label = re.sub(r"\W", "-", request.node.name)[-30:]
+    generate(token, label)
+    world.run(f"kms key import --from {label} --alias soon --expires 20d")
+    assert expiry_problems(world) == []
+    world.clock.sleep(15 * DAY)
+    assert expiry_problems(world) == ["warning"]
+    return world
+
+
+def test_status_reports_material_until_its_step_has_renewed_it(expiring):
+    expiring.clock.sleep(6 * DAY)
+    expiring.run("kms key list", 1)
+    assert expiry_problems(expiring) == ["critical"]
+    step = re.search(r"hsmctl (?:--lab )?(kms key import .*WHEN.*)", expiring.run("status", 1).out)[1]
+    assert hsmctl(expiring, *shlex.split(step.replace("WHEN", "90d")), folder=expiring.folder).code == 0
+    assert expiry_problems(expiring) == []
+
+
+def test_a_listing_tells_status_of_material_that_others_have_imported(expiring):
+    expiring.history, expiring.journal = MemoryHistory(), MemoryJournal()
+    assert expiry_problems(expiring) == []
+    expiring.run("kms key list", 1)
+    assert expiry_problems(expiring) == ["warning"]
+
+
+def test_a_dismissed_expiry_stays_dismissed_after_a_listing(expiring):
+    expiring.run("sync dismiss alias/soon --reason unused")
+    expiring.run("kms key list", 1)
+    assert expiry_problems(expiring) == []
+
+
+def test_a_listing_ends_the_problem_of_a_key_that_awaits_deletion_but_not_of_an_unreadable_one(expiring):
+    key_id = expiring.client.describe_key(KeyId="alias/soon")["KeyMetadata"]["KeyId"]
+    expiring.client.schedule_key_deletion(KeyId=key_id, PendingWindowInDays=7)
+    expiring.denied.add("DescribeKey")
+    expiring.run("kms key list", 6)
+    assert expiry_problems(expiring) == ["warning"]
+    expiring.denied.clear()
+    expiring.run("kms key list")
+    assert expiry_problems(expiring) == []
+
+
+@pytest.mark.parametrize("states", [[], ["PendingImport"], ["Enabled"]], ids=["key deleted", "emptied", "for ever"])
+def test_a_listing_ends_an_expiry_that_will_not_come(states):
+    known = {"k": MaterialExpiry(key_id="k", name="k", expires=NOW + timedelta(days=1))}
+    fields = {"key_id": "k", "arn": "", "origin": "EXTERNAL", "spec": "", "usage": "", "created": NOW}
+    assert expiries_after_listing(known, [KmsKey(state=state, **fields) for state in states], (), (), NOW) == {}
+
+
+def test_expiring_material_is_not_taken_for_a_key_store(expiring):
+    assert expiring.data("posture check --rule CR-05", 6)["rules"][0]["outcome"] == "unknown"

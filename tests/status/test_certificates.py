@@ -144,6 +144,8 @@ def test_the_advised_import_clears_a_stored_certificate(world):
     for days in (5, 400):
         world.do(f"key selfsign releases --subject CN=Releases --days {days} --out {days}.pem")
     world.do("key cert import 5.pem --key releases")
+    assert alarms(world) == {}
+    world.clock.sleep(timedelta(days=4).total_seconds())
     (advice,) = re.findall(r"next: hsmctl (key cert import .*)", world.run("status").out)
     world.do(advice.replace("FILE", "400.pem"))
     assert alarms(world) == {}
@@ -326,6 +328,7 @@ def test_the_certificate_of_a_ca_key_is_replaced(world):
     world.do("key generate ec --label ca --for ca")
     world.do("key selfsign ca --subject CN=CA --ca --days 5 --out 5.pem")
     world.do("key cert import 5.pem --key ca")
+    world.clock.sleep(timedelta(days=4).total_seconds())
     assert "--replace" in world.run("status").out
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
+from datetime import datetime
 from enum import StrEnum
 
 from hsmctl.base.command import Command
@@ -18,8 +18,6 @@ from hsmctl.change.rules.inputs import Inputs
 
 SYMMETRIC = "SYMMETRIC_DEFAULT"
 ENCRYPTION = "ENCRYPT_DECRYPT"
-EXPIRY_WARNING = timedelta(days=14)
-"""How long before the expiry of imported material `kms key list` starts to report it."""
 _KEY_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|mrk-[0-9a-f]{32}")
 _ALIAS = re.compile(r"alias/(?!aws/)[A-Za-z0-9/_-]{1,250}")
 

@@ -6,7 +6,7 @@ backing keys, failed key stores, and imported material that expires.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import StrEnum
@@ -16,8 +16,9 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
-from hsmctl.kms.rules.key import EXPIRY_WARNING, KmsKey, KmsKeyState
+from hsmctl.kms.rules.key import KmsKey, KmsKeyState
 from hsmctl.kms.rules.store import FAILED, next_command
+from hsmctl.state.rules.kms_expiries import EXPIRY_WARNING, MaterialExpiry, reimport_command
 from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
@@ -106,16 +107,38 @@ def store_entry(key: KmsKey, store: KeyStore) -> KmsKeyEntry:
     return entry
 
 
-def _reimport_command(key: KmsKey, imports: Sequence[Mapping[str, Any]]) -> Command:
-    """Return the command that imports the material again, from the last source that the journal has, if any."""
-    source: str = Blank("KEY")
-    cluster_id = None
-    for record in imports:
+def _last_source(key: KmsKey, imports: Sequence[Mapping[str, Any]]) -> tuple[str, str]:
+    """Return the URI and the cluster of the key that the journal says was last imported; both empty if none was."""
+    for record in reversed(imports):
         if record.get("kms_key_id") == key.key_id:
-            source = uri_of(key_of_inputs(record).identity)
-            cluster_id = record.get("source_cluster") or None
-    options = {"--from": source, "--into": key.name, "--expires": Blank("WHEN")}
-    return Command("kms key import", cluster=cluster_id, options=options)
+            return uri_of(key_of_inputs(record).identity), record.get("source_cluster") or ""
+    return "", ""
+
+
+def expiries_after_listing(
+    known: Mapping[str, MaterialExpiry],
+    keys: Sequence[KmsKey],
+    unread_ids: Collection[str],
+    imports: Sequence[Mapping[str, Any]],
+    now: datetime,
+) -> dict[str, MaterialExpiry]:
+    """Return the expiries to remember by key id, after all keys of the region were listed.
+
+    KMS no longer tells the day once the material has expired, so the known one is kept then. Material that is gone
+    before its day was deleted on purpose.
+    """
+    expiries = {key_id: expiry for key_id, expiry in known.items() if key_id in unread_ids}
+    for key in keys:
+        earlier = known.get(key.key_id)
+        if key.state == KmsKeyState.PENDING_IMPORT:
+            if earlier and earlier.expires <= now:
+                expiries[key.key_id] = earlier
+        elif key.expires and key.state != KmsKeyState.PENDING_DELETION:
+            source, cluster_id = _last_source(key, imports)
+            expiries[key.key_id] = MaterialExpiry(
+                key_id=key.key_id, name=key.name, expires=key.expires, source=source, source_cluster=cluster_id
+            )
+    return expiries
 
 
 def imported_entry(key: KmsKey, imports: Sequence[Mapping[str, Any]], now: datetime) -> KmsKeyEntry:
@@ -125,7 +148,7 @@ def imported_entry(key: KmsKey, imports: Sequence[Mapping[str, Any]], now: datet
         imports: The journal's records of past imports, oldest first.
     """
     entry = KmsKeyEntry(arn=key.arn, key=key)
-    fix = _reimport_command(key, imports)
+    fix = reimport_command(key.name, *_last_source(key, imports))
     if key.state == KmsKeyState.PENDING_IMPORT:
         return replace(entry, problem="it has no key material: never imported, expired or deleted", fix=fix)
     if key.expires and not key.deletion and key.expires - now < EXPIRY_WARNING:

@@ -35,7 +35,7 @@ from hsmctl.host.rules.user import (
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import PostureFinding, broken, kept, kept_if_empty, not_applicable, unknown
 from hsmctl.posture.rules.rule import cluster_rule
-from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.user_findings import advice_without_admin, kms_user_repair
@@ -382,6 +382,7 @@ def _has_key_store(facts: ClusterFacts) -> bool:
     return any(
         problem.topic is StatusTopic.KMS and problem.about and problem.severity is not StatusSeverity.UNKNOWN
         for problem in problems
+        if problem.cause is not Cause.EXPIRY  # imported key material needs no key store
     )
 
 

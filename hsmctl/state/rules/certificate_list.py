@@ -177,9 +177,7 @@ def _judge_certificate(reading: CertificateReading, certificate: SeenCertificate
         return CertificateStanding.DISMISSED
     if reading.kind is CertificateKind.STORED and _is_superseded(certificate, reading.certificates, now):
         return CertificateStanding.SUPERSEDED
-    # Whole days, because a CA backdates a certificate of 30 days by minutes or hours.
-    is_long_lived = round((certificate.not_after - certificate.not_before) / timedelta(days=1)) > EXPIRES_SOON.days
-    if reading.kind is CertificateKind.INTEGRATION or (reading.kind is CertificateKind.STORED and is_long_lived):
+    if reading.kind in (CertificateKind.INTEGRATION, CertificateKind.STORED):
         return standing_at(now, certificate.not_after, renewal_notice(certificate.not_before, certificate.not_after))
     return standing_at(now, certificate.not_after)
 

@@ -18,11 +18,11 @@ from enum import StrEnum
 from hsmctl.base.typed_json import StoredForm, read_as
 from hsmctl.state.rules.observation import Observation, Scope
 
-_DETAIL_PREFIX = "certificates of "
-"""The prefix of the key under which an observation's `details` has a reading."""
+LASTING_DETAIL = "certificates of "
+"""The prefix of the key under which an observation's `details` has a reading. Such a detail never expires."""
 OWN_CERTIFICATES = "cluster-certificates"
 """The name by which an operator dismisses the expiry of the certificates that AWS reports with the cluster."""
-_ACCEPTED = f"{_DETAIL_PREFIX}the cluster, accepted"
+_ACCEPTED = f"{LASTING_DETAIL}the cluster, accepted"
 _REFRESH_AFTER = timedelta(hours=12)
 """After this time, unchanged certificates are stored again, so that their age is right."""
 
@@ -96,7 +96,7 @@ class CertificateReading:
             "complete": self.is_complete,
             "certificates": [_certificate_fields(certificate) for certificate in self.certificates],
         }
-        details = {f"{_DETAIL_PREFIX}{self.kind} {self.host}": fields}
+        details = {f"{LASTING_DETAIL}{self.kind} {self.host}": fields}
         return Observation(at=self.at, scope=Scope(), details=details, is_private=is_private)
 
     def with_dismissed(self, digests: Collection[str]) -> CertificateReading:
@@ -133,7 +133,7 @@ def accepted_at(observations: Iterable[Observation]) -> datetime | None:
 
 def has_certificates(observation: Observation) -> bool:
     """Return whether an observation stores a reading. It is then kept until the next reading, however old."""
-    return any(name.startswith(_DETAIL_PREFIX) for name in observation.details)
+    return any(name.startswith(LASTING_DETAIL) for name in observation.details)
 
 
 def certificate_readings(observations: Iterable[Observation]) -> dict[tuple[CertificateKind, str], CertificateReading]:

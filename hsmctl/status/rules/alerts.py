@@ -131,8 +131,8 @@ FINDING_ALERTS = (
     ),
     FindingAlert(
         name="CloudHsmKeyStore",
-        summary="A KMS key store has a problem",
-        comment="A key store on a cluster is not connected, or is at risk.",
+        summary="A KMS key store or an imported key has a problem",
+        comment="A key store on a cluster is not connected or is at risk, or imported key material expires.",
         topics=(_T.KMS,),
         after="5m",
     ),

@@ -56,6 +56,7 @@ from hsmctl.status.rules.fact_findings import (
 )
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.host_findings import follows_from_hosts, judge_client_checks
+from hsmctl.status.rules.kms_expiry_findings import judge_imported_material
 from hsmctl.status.rules.outage import find_outage, outage_problem
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic, rank_problems, unread_problem
 from hsmctl.status.rules.problem_steps import add_steps
@@ -217,6 +218,7 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
         facts.memory, StatusTopic.KEYS, "last check", lambda _: judge_last_check(facts, clients_with_problems)
     )
     yield from _judge_source(facts.stores, StatusTopic.KMS, "KMS stores", partial(judge_key_stores, cluster))
+    yield from judge_imported_material(facts)
     if not parking or isinstance(facts.backups, Failed):
         yield from _judge_source(
             facts.backups, StatusTopic.BACKUP, "backups", partial(judge_backup, facts, oldest_backup)

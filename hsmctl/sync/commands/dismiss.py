@@ -40,7 +40,8 @@ def dismiss(session: Session, name: str, cluster: str | None, reason: str, break
     "check" for an incomplete check, or "other-machines" for what a team's other machines have found on themselves. The
     problem no longer shows in `status` or blocks the removal of an HSM, until a check finds it again.
 
-    A stored certificate that expires is named by its label, or by the fingerprint in `status`. It stays dismissed.
+    A stored certificate that expires is named by its label, or by the fingerprint in `status`, and imported key
+    material by its KMS key's alias or id. Both stay dismissed.
     """
     session.connection.break_glass = break_glass
     target = session.connection.account.cluster_or_only(cluster)

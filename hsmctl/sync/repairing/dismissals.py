@@ -8,6 +8,7 @@ more observation, which marks them as dismissed. Warnings about expiring certifi
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command
@@ -27,6 +28,7 @@ from hsmctl.state.rules.certificates import (
     certificate_readings,
 )
 from hsmctl.state.rules.dismissal_names import dismissal_names
+from hsmctl.state.rules.kms_expiries import expiries_observation, stored_expiries
 from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, is_lost_key, loss_id_of
 from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting
 from hsmctl.state.rules.open_problems import open_problems
@@ -64,6 +66,11 @@ class Dismissals(Service):
         sentences += tuple(
             f"{certificate.title}, valid until {certificate.expires:%Y-%m-%d}" for certificate in certificates
         )
+        expiries = stored_expiries(memory.observations)
+        materials = [expiry for expiry in expiries if expiry.is_due(now) and name in (expiry.name, expiry.key_id)]
+        sentences += tuple(
+            f"the key material of {material.name}, valid until {material.expires:%Y-%m-%d}" for material in materials
+        )
         if name == OWN_CERTIFICATES:
             sentences += ("the expiry of the cluster's own certificates, as far as status reports it now",)
         if not sentences:
@@ -74,6 +81,7 @@ class Dismissals(Service):
             open_names.update(
                 short_label(certificate.name) for certificate in expiring if certificate.kind is CertificateKind.STORED
             )
+            open_names.update(expiry.name for expiry in expiries if expiry.is_due(now))
             what = f"{cluster_id} has no stored problem named {short_label(name)}"
             why = f"stored problems: {list_names(sorted(open_names)) or 'none'}"
             raise Conflict(what, why, Command("status", cluster=cluster_id))
@@ -93,6 +101,9 @@ class Dismissals(Service):
         notes = [readings[source].with_dismissed(digests).as_observation() for source in sources]
         if name == OWN_CERTIFICATES:
             notes.append(acceptance(now))
+        if materials:
+            marked = (replace(expiry, is_dismissed=True) if expiry in materials else expiry for expiry in expiries)
+            notes.append(expiries_observation(marked, now))
         store(self.connection.history, cluster_id, [*notes, observation])
         return sentences
 

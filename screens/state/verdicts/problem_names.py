@@ -104,7 +104,7 @@ def _cluster_fault(problem: Problem) -> str:
     if problem.topic is StatusTopic.BACKUP and problem.cause is Cause.TOO_OLD:
         return f"the newest backup is {problem.brief} old"
     if problem.topic is StatusTopic.KMS:
-        return f"KMS key store: {problem.brief}"
+        return f"KMS {problem.brief}" if problem.cause is Cause.EXPIRY else f"KMS key store: {problem.brief}"
     if problem.cause is Cause.LIMIT:
         return f"near a limit: {problem.measurement.usage or problem.brief}"
     if problem.cause is Cause.HELD:

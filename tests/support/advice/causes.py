@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
 from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_public_key
 from slow.interruptions import die_at
 from support.advice.application import USER, Application
 from support.advice.follower import Follower
@@ -88,9 +92,16 @@ def expiring_client_certificate(lab: TwoClusters) -> Follower:
 def expiring_stored_certificate(lab: TwoClusters) -> Follower:
     application = begin(lab)
     do(lab, "key generate EC --label releases --for sign --cluster orders")
+    Path("releases.pub").unlink(missing_ok=True)
+    do(lab, "key export releases --out releases.pub --cluster orders")
+    public_key = load_pem_public_key(Path("releases.pub").read_bytes())
+    ca_key = ec.generate_private_key(ec.SECP256R1())
+    names = [x509.Name.from_rfc4514_string(name) for name in ("CN=CA", "CN=Releases")]
+    now = datetime.now(UTC)
     for days in (5, 400):
-        Path(f"{days}.pem").unlink(missing_ok=True)
-        do(lab, f"key selfsign releases --subject CN=Releases --days {days} --out {days}.pem --cluster orders")
+        period = (now - timedelta(days=100), now + timedelta(days=days))
+        certificate = x509.CertificateBuilder(*names, public_key, days, *period).sign(ca_key, SHA256())
+        Path(f"{days}.pem").write_bytes(certificate.public_bytes(Encoding.PEM))
     do(lab, "key cert import 5.pem --key releases --cluster orders")
     follower = follow(lab, application, knowledge={"FILE": "400.pem"})
     renewed = x509.load_pem_x509_certificate(Path("400.pem").read_bytes())
@@ -242,7 +253,7 @@ EXCUSED_CHANGES = {
     Cause.LEFT_BEHIND: ("hsm remove", "operation resume", "recovery clean"),
 }
 """The changing verbs that a reason accounts for. With any other, `excuses.py` fails the test that prints it."""
-WITHOUT_POSTURE_RULE: set[tuple[StatusTopic, Cause]] = set()
+WITHOUT_POSTURE_RULE: set[tuple[StatusTopic, Cause]] = {(StatusTopic.KMS, Cause.EXPIRY)}
 """The problems that `posture check` leaves out on purpose. `excuses.py` fails a test that meets any other."""
 REASONS = {
     Cause.NONE: _NO_STEP,
