@@ -310,9 +310,9 @@ class ClientAdmissions(Service):
             details = Command("net explain", cluster=inputs.cluster, options={"--client": host})
             fix = (
                 obstacles[0].fix
-                + "; then run "
+                + "; then run again: "
                 + Command("client add", host, cluster=inputs.cluster, repeats=True)
-                + " again. For the whole path: "
+                + ". For the whole path: "
                 + details
             )
         raise OperationFailed(f"{host} is configured, but does not connect to every HSM", says, fix)

@@ -117,9 +117,9 @@ class MtlsGuard(Service):
             problem="hosts other than the registered clients may reach the HSMs",
             holds=False,
             grade=Grade.INFERRED,
-            fix="list the sources ("
+            fix="list the sources: "
             + Command("net exposure", cluster=cluster.cluster_id)
-            + ") and register them as clients, or "
+            + ", then register them as clients, or "
             + waive("--allow-sources", "add"),
             waiver="--allow-sources",
         )

@@ -15,7 +15,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from itertools import dropwhile, takewhile
+from itertools import dropwhile, groupby, takewhile
 from typing import Self
 
 from hsmctl.base.cluster_names import ClusterNames
@@ -91,11 +91,14 @@ _TOKEN_OPTIONS = ("--on", "--crypto-user")
 _CONFIRM = "--confirm"
 _NEXT_CLAUSE = re.compile(r"[,;] (?=(?:or|if|then|else)\b)")
 """Matches the start of a clause after a command, such as `, then` or `; or`."""
-_REMARK = re.compile(r", (?=\w)")
-"""Matches the comma that begins a remark directly after a command."""
+_REMARK = re.compile(r"[,;.]? (?=[A-Za-z(])|, ")
+"""Matches what separates a command from words that directly follow it."""
+_CAUTION = re.compile(r"  # ")
+"""Matches the start of a caution, which is written behind its command as a comment. Only JSON prints it so, because zsh
+takes no comments at its prompt."""
 _SHELL_OPENING = re.compile(r"\w+=\$\($")
 """Matches the start of an assignment that takes the output of a command."""
-_SHELL_SYNTAX = re.compile(rf"{_SHELL_OPENING.pattern}|\)? (&&|\|| #|>)")
+_SHELL_SYNTAX = re.compile(rf"{_SHELL_OPENING.pattern}|\)? (&&|\||>)")
 """Matches a text between or after commands that still belongs to their shell line."""
 
 
@@ -339,7 +342,11 @@ def first_command(text: str) -> str:
 
 
 def _is_shell(part: str, syntax: re.Pattern[str]) -> bool:
-    return isinstance(part, Command | AwsCommand) or syntax.match(part) is not None
+    return _is_command(part) or syntax.match(part) is not None
+
+
+def _is_command(part: str) -> bool:
+    return isinstance(part, Command | AwsCommand)
 
 
 def begins_with_aws(text: str) -> bool:
@@ -373,26 +380,45 @@ def advice_lines(label: str, text: str) -> list[str]:
         return []
     lines = [label]
     has_command = False
-    for part in parts_of(text):
-        if isinstance(part, Command | AwsCommand):
+    for is_command, parts in groupby(parts_of(text), key=_is_command):
+        piece = join_text("", parts)
+        if is_command:
             has_command = True
-        elif has_command and (clause := _REMARK.match(part) or _NEXT_CLAUSE.search(part)):
-            lines[-1] += part[: clause.start()]
-            lines.append(" " * len(label) + part[clause.end() :])
+        elif has_command and (end := _REMARK.match(piece) or _CAUTION.search(piece) or _NEXT_CLAUSE.search(piece)):
+            lines[-1] += piece[: end.start()]
+            lines.append(" " * len(label) + piece[end.end() :])
             has_command = False
             continue
-        lines[-1] += part
+        lines[-1] += piece
     return lines
 
 
-def advice_in_one_line(text: str) -> str:
-    """Return advice as one line that can be pasted: a clause after a command becomes a shell comment."""
+def caution_first(text: str) -> str:
+    """Return advice with its caution before the command, for a place that cannot give it a line of its own."""
+    *command, last = parts_of(text)
+    if not any(map(_is_command, command)) or not (mark := _CAUTION.search(last)):
+        return text
+    return join_text("", (last[mark.end() :], ": ", *command, last[: mark.start()]))
+
+
+def advice_for_json(text: str) -> str:
+    """Return advice as JSON documents it: a clause after a command becomes a shell comment."""
     parts: list[str] = []
     for part in parts_of(text):
-        if parts and isinstance(parts[-1], Command | AwsCommand) and (clause := _NEXT_CLAUSE.match(part)):
+        if parts and _is_command(parts[-1]) and (clause := _NEXT_CLAUSE.match(part)):
             parts.append(" # " + part[clause.end() :])
         else:
             parts.append(part)
+    return join_text("", parts)
+
+
+def without_alternatives(text: str) -> str:
+    """Return advice up to the first clause that follows a command, for a format that has only one line."""
+    parts: list[str] = []
+    for part in parts_of(caution_first(text)):
+        if parts and _is_command(parts[-1]) and _NEXT_CLAUSE.match(part):
+            break
+        parts.append(part)
     return join_text("", parts)
 
 

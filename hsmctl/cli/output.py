@@ -23,7 +23,7 @@ from typing import BinaryIO, TextIO, TypeVar, assert_never
 import click
 
 from hsmctl.base.cluster_names import ClusterNames
-from hsmctl.base.command import ShellContext, advice_lines
+from hsmctl.base.command import ShellContext, advice_for_json, advice_lines, caution_first, without_alternatives
 from hsmctl.base.errors import DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.json_encoding import json_text, json_value
 from hsmctl.base.marks import Mark
@@ -60,6 +60,15 @@ USUAL = tuple(
 
 VERDICTS = (Format.NAGIOS, Format.PROMETHEUS, Format.JUNIT)
 """The formats that only checks have."""
+
+_ADVICE_BY_FORMAT: Mapping[Format, Callable[[str], str]] = {
+    Format.JSON: advice_for_json,
+    Format.JSONL: advice_for_json,
+    Format.NAGIOS: without_alternatives,
+    Format.JUNIT: without_alternatives,
+    Format.CSV: caution_first,
+}
+"""How advice is worded in the formats where it has only one line."""
 
 
 @dataclass(kw_only=True)
@@ -164,8 +173,8 @@ class Output:
         """
         if type(document) is str:
             return document
-        in_one_line = self.format in (Format.JSON, Format.JSONL, *VERDICTS)
-        return with_runnable_commands(document, self.shell_context(), self.cluster, in_one_line=in_one_line)
+        reword = _ADVICE_BY_FORMAT.get(self.format, str)
+        return with_runnable_commands(document, self.shell_context(), self.cluster, reword=reword)
 
     @contextmanager
     def redirect_to(self, stream: BinaryIO) -> Iterator[None]:

@@ -8,12 +8,13 @@ tuples, lists and dicts of the document, and returns a copy in which each such c
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable
 from dataclasses import fields, is_dataclass, replace
 from functools import cache
 from operator import is_
 from typing import Any, TypeVar, cast
 
-from hsmctl.base.command import Advice, ShellContext, advice_in_one_line, for_cluster, in_context
+from hsmctl.base.command import Advice, ShellContext, for_cluster, in_context
 from hsmctl.base.settings import Context, ContextKind, Flags
 
 T = TypeVar("T")
@@ -21,16 +22,18 @@ _PLAIN = frozenset({str, int, float, bool, bytes, type(None)})
 """The types that cannot contain a suggested command. `Advice` is a subclass of `str`, and is not among them."""
 
 
-def with_runnable_commands(document: T, context: ShellContext, cluster: str | None, *, in_one_line: bool = False) -> T:
+def with_runnable_commands(
+    document: T, context: ShellContext, cluster: str | None, *, reword: Callable[[str], str] = str
+) -> T:
     """Return the document or text with the cluster and context added to its suggested commands.
 
     Args:
         context: What a suggested command needs in order to use the same context as the
             running one.
         cluster: The cluster for commands that name none. A row's own `cluster_id` takes precedence.
-        in_one_line: Whether each piece of advice must be one line, as in JSON.
+        reword: Gives each piece of advice the form that the output format needs.
     """
-    return cast("T", _Completion(context, in_one_line=in_one_line).complete(document, cluster))
+    return cast("T", _Completion(context, reword).complete(document, cluster))
 
 
 def shell_context_of(context: Context, flags: Flags) -> ShellContext:
@@ -64,9 +67,9 @@ def shell_context_of_ui(context: Context) -> ShellContext:
 class _Completion:
     """One walk through a document. An object that many rows share, such as a network hop, is done once."""
 
-    def __init__(self, context: ShellContext, *, in_one_line: bool) -> None:
+    def __init__(self, context: ShellContext, reword: Callable[[str], str]) -> None:
         self._context = context
-        self._in_one_line = in_one_line
+        self._reword = reword
         self._completed: defaultdict[str | None, dict[int, object]] = defaultdict(dict)
         """By cluster and `id` of the part; the document keeps its parts alive."""
 
@@ -81,8 +84,7 @@ class _Completion:
         if type(value) is dict:
             return {name: self.complete(element, cluster) for name, element in value.items()}
         if isinstance(value, Advice):
-            advice = in_context(for_cluster(value, cluster), self._context)
-            return advice_in_one_line(advice) if self._in_one_line else advice
+            return self._reword(in_context(for_cluster(value, cluster), self._context))
         if not _field_names(value.__class__):
             return value
         row = self._complete_row(value, cluster)

@@ -254,9 +254,8 @@ class Backups(Service):
         )
         step = _step(BackupAction.RESTORE_BACKUP, f"undelete {backup.backup_id}", backup, "cloudhsm:RestoreBackup")
         warnings = (
-            "if the retention policy deleted it, it will be deleted again: run "
-            + Command("backup retain", Blank("BACKUP"), cluster=None)
-            + " afterwards",
+            "if the retention policy deleted it, it will be deleted again; afterwards, run "
+            + Command("backup retain", Blank("BACKUP"), cluster=None),
         )
         return self._plan(f"undelete {backup.backup_id}", backup, (step,), pending, warnings=warnings)
 

@@ -223,9 +223,8 @@ class Clusters(Service):
             effect = Effect.DESTROY
             undo_days = 7
             warnings = (
-                "older backups will be deleted; to keep some of them, run "
-                + Command("backup retain", Blank("BACKUP"), cluster=None)
-                + " first",
+                "older backups will be deleted; to keep some of them, first run "
+                + Command("backup retain", Blank("BACKUP"), cluster=None),
             )
             sources = self.use(Backups).sources()
             for backup in sources.backups:

@@ -9,6 +9,7 @@ from typing import ClassVar
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import advice_lines, caution_first, first_command
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant, pluralize
@@ -99,7 +100,8 @@ class PostureScreen(ClusterBaseScreen):
         """Return the text to copy: the selected rule's first fix, else its id."""
         result = self.rules.current
         if result:
-            return next(_fixes(result), result.rule.rule_id)
+            fix = next(_fixes(result), result.rule.rule_id)
+            return first_command(fix) or fix
         return None
 
     @property
@@ -117,7 +119,7 @@ class PostureScreen(ClusterBaseScreen):
         """Return the fix of the selected rule."""
         result = self.rules.current
         if result:
-            return Fix.from_hint(next(_fixes(result), ""))
+            return Fix.from_hint(caution_first(next(_fixes(result), "")))
         return NO_FIX
 
     async def _run_check(self) -> PostureReport:
@@ -149,10 +151,11 @@ class PostureScreen(ClusterBaseScreen):
                 waived = f": accepted, {observation.waiver}"
             lines += note_lines(("·", TextRole.MUTED), f"{observation.says}{evidence}{waived}", width)
         rule_facts = ("Severity", result.severity), ("Source", result.rule.basis), ("About", result.scope)
+        fixes = for_shell(tuple(_fixes(result)), self.session.connection.context)
         return [
             *lines,
             (),
-            *command_lines(for_shell(tuple(_fixes(result)), self.session.connection.context), width),
+            *command_lines([line for fix in fixes for line in advice_lines("", fix)], width),
             *section("Rule", rule_facts, width),
         ]
 

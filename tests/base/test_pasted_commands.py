@@ -5,6 +5,8 @@ import re
 from pathlib import Path
 
 import pytest
+from support.prompt_shell import words_at_prompt
+from support.suggested_commands import comment_faults
 
 import hsmctl
 from hsmctl.base.command import Command, ShellContext, advice_lines, waive
@@ -32,12 +34,48 @@ def test_a_repeated_command_is_confirmed_if_the_typed_one_was(typed_options, opt
     assert again.in_context(ShellContext(typed=typed)) == f"hsmctl cluster up {expected}"
 
 
-@pytest.mark.parametrize("output_format", [Format.JSON, Format.NAGIOS])
-def test_in_one_line_an_alternative_is_a_comment(output_format):
+ADD = Command("hsm add", cluster="orders")
+
+
+@pytest.mark.parametrize(
+    ("output_format", "after", "printed"),
+    [
+        (Format.JSON, ", or --allow-outage REASON", '"hsmctl hsm add orders # or --allow-outage REASON"'),
+        (Format.JSON, "  # this is billed", '"hsmctl hsm add orders  # this is billed"'),
+        (Format.NAGIOS, ", or --allow-outage REASON", "next: hsmctl hsm add orders\n"),
+        (Format.NAGIOS, "  # this is billed", "next: this is billed: hsmctl hsm add orders\n"),
+        (Format.TABLE, "  # this is billed", "hint: hsmctl hsm add orders\n      this is billed\n"),
+    ],
+)
+def test_only_json_has_a_comment(output_format, after, printed):
     stream = io.StringIO()
-    hint = Command("hsm add", cluster="orders") + ", or " + waive("--allow-outage")
-    Output(stdout=stream, stderr=stream, environ={}, format=output_format).error(Conflict("too few", "", hint), 5)
-    assert "hsmctl hsm add orders # or --allow-outage REASON" in stream.getvalue()
+    output = Output(stdout=stream, stderr=stream, environ={}, format=output_format)
+    output.error(Conflict("too few", "", ADD + after), 5)
+    assert printed in stream.getvalue()
+
+
+@pytest.mark.parametrize(
+    "after",
+    [" adds one", "; restart it", ". If not, wait", " (billed)", "  # it's billed; or not", " or " + ADD, ", " + ADD],
+)
+def test_the_line_of_a_command_can_be_pasted_whatever_follows_it(after):
+    first, second = advice_lines("", ADD + after)
+    assert words_at_prompt(first) == ["hsmctl", *ADD.words]
+    assert second == after.lstrip(" ;.,#")
+
+
+@pytest.mark.parametrize("after", [" && " + ADD, "; " + ADD, " | tee added", " > added", " --az a"])
+def test_a_shell_line_stays_whole(after):
+    assert advice_lines("", ADD + after) == [ADD + after]
+
+
+def test_the_shell_of_the_tests_takes_no_comment():
+    assert words_at_prompt("hsmctl status # why") == ["hsmctl", "status", "#", "why"]
+
+
+@pytest.mark.parametrize(("line", "faults"), [("next: aws sso login  # first", 1), ("hsmctl key show 'a # b'", 0)])
+def test_the_shared_check_finds_a_comment(line, faults):
+    assert len(comment_faults(["status"], [line])) == faults
 
 
 def test_every_named_log_includes_the_files_with_a_date():

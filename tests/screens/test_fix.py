@@ -105,7 +105,7 @@ ALLOW = AwsCommand("ec2 authorize-security-group-ingress")
     [
         ("first ask, then run " + ALLOW + " && " + ALLOW + "; or wait", "", f"{ALLOW} && {ALLOW}"),
         ("it is locked: " + parsed("user unlock bob") + ", then wait", "user unlock bob", "hsmctl user unlock bob"),
-        ("id=$(" + ALLOW + ") && " + ALLOW + "  # a caution", "", f"id=$({ALLOW}) && {ALLOW}  # a caution"),
+        ("id=$(" + ALLOW + ") && " + ALLOW + "  # a caution", "", f"id=$({ALLOW}) && {ALLOW}"),
         (ADD_CLIENT, "client add", "hsmctl config set clients.NAME.host HOST"),
         (LiteralAwsCommand("ec2 create-nat-gateway help"), "", "aws ec2 create-nat-gateway help"),
         ("chmod 600 pin", "", "chmod 600 pin"),

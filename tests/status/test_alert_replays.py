@@ -124,7 +124,7 @@ def test_an_alert_has_the_labels_of_earlier_releases(outages):
 def test_the_command_of_a_page_is_accepted(outages, name):
     command = page_of(outages, name, START)["description"].partition(" Next: ")[2]
     world = world_with(*SITUATIONS[name].causes)
-    _, *words = shlex.split(command[command.index("hsmctl ") :].replace(" --context prod", ""), comments=True)
+    _, *words = shlex.split(command[command.index("hsmctl ") :].replace(" --context prod", "").partition("\n")[0])
     if words[:2] == ["hsm", "replace"]:
         words.append("--dry-run")
     assert hsmctl(world, *words, context=world.context).code != ExitCode.USAGE

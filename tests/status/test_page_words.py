@@ -123,7 +123,7 @@ def test_the_exporters_own_host_is_mended_there_even_with_shared_state():
 def test_a_repaired_host_is_checked_again_in_the_state_that_has_its_problem(home, checks_again):
     step = what_to_do(problem_with("client configure", Cause.CLIENT_SETUP), LABELS, home)
     assert step.startswith("hsmctl client configure")
-    assert step.endswith(f" # then there: X=1 hsmctl client check app1 {OPTIONS}") == checks_again
+    assert step.endswith(f"\nthen there: X=1 hsmctl client check app1 {OPTIONS}") == checks_again
 
 
 def test_a_pod_is_reached_with_kubectl():

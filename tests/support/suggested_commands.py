@@ -3,7 +3,8 @@
 The real command tree parses each command that is made. In the output of a run, each must also choose the context of
 that run, and the cluster that it is about: that of its HSM, and that of the text under which it stands, or else the
 typed one. A command that has become plain text on its way can do neither, and fails too. So does an f-string that takes
-a command before it has its context, even if that text is never printed. `scripts/check-commands` reads the source.
+a command before it has its context, even if that text is never printed. Outside JSON, no command may end in a comment.
+`scripts/check-commands` reads the source.
 """
 
 import atexit
@@ -23,7 +24,7 @@ from hsmctl.app.root import NOUNS, root
 from hsmctl.aws.cluster import is_id
 from hsmctl.base.command import Advice, AwsCommand, Blank, Command, parts_of
 from hsmctl.base.errors import HsmctlError
-from hsmctl.cli.output import Output
+from hsmctl.cli.output import Format, Output
 
 _WITHOUT_CONTEXT = {"help", "lab", "explain", "completion", "version", "config", "ui"}
 _PRINTED = re.compile(rf"(?:: |  |\(|\"|run |then |or |&& )(?=hsmctl ({'|'.join(NOUNS.keys() - _WITHOUT_CONTEXT)})\b)")
@@ -40,6 +41,9 @@ _CAN_COST_A_KEY = (
     "now",
 )
 _CONTEXT_OPTIONS = ("lab", "context", "profile", "endpoint_url")
+_JSON_FORMATS = (Format.JSON, Format.JSONL, Format.OCSF)
+_QUOTED = re.compile("'[^']*'|\"[^\"]*\"")
+_WITH_COMMENT = re.compile(r"\b(hsmctl|aws|ssh) [a-z-].* # ")
 
 made = []
 """The commands made since the last check."""
@@ -82,11 +86,11 @@ def watch_suggestions():
     def run(arguments, *others, **named):
         printed.clear()
         code = real_run(arguments, *others, **named)
-        faults = []
+        faults = comment_faults(arguments, [line for out, line in printed if out.format not in _JSON_FORMATS])
         output = "\n".join(line for _, line in printed)
         if "hsmctl " in output and threading.current_thread() is threading.main_thread():
             out = printed[0][0]
-            faults = output_faults(arguments, output, made, _listed_clusters(out), out.environ.get("HSMCTL_CONTEXT"))
+            faults += output_faults(arguments, output, made, _listed_clusters(out), out.environ.get("HSMCTL_CONTEXT"))
         if os.getpid() != own_process:
             commands = list(made)
             faults += syntax_faults()
@@ -235,6 +239,13 @@ def output_faults(arguments, output, commands, clusters, context_variable=None):
             if fault:
                 faults.append(f"{command}: {fault}")
     return faults
+
+
+def comment_faults(arguments, lines):
+    """The printed lines in which a command ends in a comment, which zsh takes for arguments."""
+    if _PRINTS_DOCUMENTS & set(arguments):
+        return []
+    return [f"{line}: it ends in a comment" for line in lines if _WITH_COMMENT.search(_QUOTED.sub("", line))]
 
 
 def _unescaped_start(command):

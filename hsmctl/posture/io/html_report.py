@@ -11,6 +11,7 @@ from textwrap import shorten
 from xml.etree.ElementTree import Element
 
 from hsmctl import __version__
+from hsmctl.base.command import advice_lines
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.text_format import and_more, pluralize
 from hsmctl.posture.io.html_elements import Child, page, tag
@@ -160,10 +161,16 @@ def _rule_section(result: PostureResult, report: PostureReport) -> Element:
         tag("p", tag("span", outcome_text, class_="word"), f" · {result.scope}" if names_cluster else ""),
         tag("ul", *(tag("li", *_evidence(finding, report)) for finding in result.observations)),
         tag("p", f"Why it matters: {rule.why}.") if outcome in _OPEN_OUTCOMES else None,
-        *(tag("p", "Next step: ", tag("code", step)) for step in steps),
+        *(_next_step(step) for step in steps),
         tag("p", f"Source: {rule.basis}", class_="muted"),
         class_=f"control {outcome} {result.severity}",
     )
+
+
+def _next_step(step: str) -> Element:
+    """Return the paragraph of a fix, in which what follows a command has its own line."""
+    first, *others = advice_lines("", step)
+    return tag("p", "Next step: ", tag("code", first), *(part for line in others for part in (tag("br"), line)))
 
 
 def _evidence(finding: PostureFinding, report: PostureReport) -> Iterator[Child]:

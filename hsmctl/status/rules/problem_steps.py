@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from hsmctl.base.command import commands_in, join_text
+from hsmctl.base.command import commands_in
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.user import ADMIN_NAME, as_admin
@@ -138,7 +138,7 @@ def _with_end(problem: Problem, facts: Facts) -> Problem:
         remedy = Remedy(suggestion=Fix(says=steps[0].says.removesuffix("."), command=steps[0].command))
     elif not remedy.steps:  # a page shows only this
         dismissal = steps[-1]
-        says = join_text(" ", (dismissal.says.removesuffix(".") + ", run", dismissal.command, "instead"))
+        says = dismissal.says.removesuffix(".") + ", run " + dismissal.command + "; otherwise"
         remedy = replace(remedy, suggestion=Fix(says=says, command=steps[0].command))
     if remedy.repair and not remedy.repair.title:
         remedy = replace(remedy, repair=checklist_of_steps(steps))

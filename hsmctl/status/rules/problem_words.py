@@ -9,7 +9,7 @@ from itertools import dropwhile
 from hsmctl.base.command import (
     Command,
     ShellContext,
-    advice_in_one_line,
+    advice_lines,
     change_commands,
     commands_in,
     for_cluster,
@@ -82,7 +82,7 @@ def what_is_at_stake(problem: Problem) -> str:
 
 
 def what_to_do(problem: Problem, labels: Mapping[str, str], home: ExporterHome) -> str:
-    """Return the problem's next step in one line. Its commands run on any machine, unless it says where.
+    """Return the problem's next step. Each command ends a line, and runs on any machine unless the line says where.
 
     Args:
         labels: The labels of the problem's region, whose context and region each command gets.
@@ -96,12 +96,11 @@ def what_to_do(problem: Problem, labels: Mapping[str, str], home: ExporterHome) 
     advice = runnable(_advice(problem, cluster_id))
     is_of_exporter = problem.client == LOCAL or problem.about == LAST_CHECK
     if is_of_exporter or (has_own_state and any(map(_ends_stored_problem, commands_in(advice)))):
-        return printable(f"{home.place}: {_at_home(advice_in_one_line(advice), home)}")
-    line = advice_in_one_line(advice)
-    if has_own_state and problem.cause is Cause.CLIENT_SETUP and problem.as_of:
+        advice = f"{home.place}: " + _at_home(advice, home)
+    elif has_own_state and problem.cause is Cause.CLIENT_SETUP and problem.as_of:
         check = runnable(Command("client check", problem.client, cluster=cluster_id))
-        line = f"{line} # then {home.place}: {_at_home(check, home)}"
-    return printable(line)
+        advice += f", then {home.place}: " + _at_home(check, home)
+    return "\n".join(map(printable, advice_lines("", advice)))
 
 
 def _advice(problem: Problem, cluster_id: str | None) -> str:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from support.advice.two_clusters import TwoClusters
+from support.prompt_shell import words_at_prompt
 
 CHECKS = ("status", "sync check orders", "status")
 _LABEL = re.compile(r"(?i)^\s*(?:next|hint|fix)(?:: +|  +)(.+)$")
@@ -146,6 +148,8 @@ class Follower:
         if self.handed_on and _BLANK.search(line):
             return ""  # it needs the answer
         self.steps.append(line)
+        if line.startswith("hsmctl "):
+            line = shlex.join(words_at_prompt(line))
         if not _READS.match(line):
             if self.reads_plans:
                 self._do_chores(self.lab.run(f"{line} --dry-run").text)

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from support.forked_runs import ANY, Ended, Operator, data, hsmctl, shell
 from support.lab.rehearsal import Rehearsal, rehearsal
+from support.prompt_shell import type_lines
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.lab.folder import LabFolder
@@ -50,7 +51,7 @@ class AdvisedLab:
     def run(self, line: str) -> Ended:
         """Run a command as an operator at a terminal, who confirms plans and knows the passwords."""
         if line.startswith("aws "):
-            ended = shell(line, ANY)
+            ended = type_lines(f"{{ {line}\n}} </dev/null", os.environ, Path.cwd())
             return Ended(2 if ended.returncode else 0, ended.stdout, ended.stderr, 0, 0, 0)
         passwords = {"of admin": self.files.secret("admin").read_text(), "": self.files.secret("ops_cu").read_text()}
         operator = Operator(passwords, confirms=True)
