@@ -25,7 +25,7 @@ from hsmctl.state.rules.observation import RECENT
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, rank_problems
 from hsmctl.status.rules.sync_findings import LAST_CHECK
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, StepAction
 
 _TRANSIENT_CAUSES = (Cause.STATE, Cause.NO_METRIC, Cause.CHANGING)
 """The causes of pending problems that are expected while HSMs are added or removed."""
@@ -198,4 +198,12 @@ def _apply_repair_progress(problem: Problem, now: datetime, *, is_checking: bool
     if repair and repair.awaits_last_check and now - (problem.as_of or now) <= RECENT:
         summary = f"{repair.title}: the HSM is replaced, but not yet checked"
         return replace(problem, severity=StatusSeverity.PENDING, brief="last check is due", summary=summary)
+    if (
+        repair
+        and problem.cause is Cause.UNHEALTHY
+        and repair.due.action is StepAction.REPLACE
+        and not repair.is_running
+    ):
+        # The step says whether waiting for AWS is enough, and the list of problems shows only its title.
+        return replace(problem, summary=f"{problem.about} is unhealthy. Replacing it is advised. {repair.due.says}")
     return problem

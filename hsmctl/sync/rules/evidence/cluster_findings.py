@@ -192,7 +192,7 @@ def _unhealthy_hsm_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     kind = EvidenceKind.HSM
     level = EvidenceLevel.CONTROL
     for hsm_id in evidence.unhealthy:
-        says = "Unhealthy, so its keys were not checked; AWS should replace it automatically"
+        says = "Unhealthy, so its keys were not checked"
         if hsm_id in evidence.mute:
             says = f"It has failed: its metrics have stopped, and {evidence.host} misses an HSM"
         yield SyncFinding(kind, hsm_id, says, SyncSeverity.UNSEEN, level, cause=MUTE if hsm_id in evidence.mute else "")
