@@ -318,7 +318,7 @@ _CLI_MESSAGES = (
     KnownMessage(
         "HSM is disconnected",
         Unreachable,
-        "the HSM does not answer, or mTLS is enforced and this client has no certificate",
+        "the network blocks the path, the HSM does not answer, or mTLS is enforced and this client has no certificate",
         Command("net probe", cluster=SAME_CLUSTER) + ", then " + Command("client check", cluster=SAME_CLUSTER),
         _REPORTED_FOR_5_18,
     ),
