@@ -200,11 +200,9 @@ class KeyRotation(Service):
             condition = f"all programs use {label}"
             if reads_stored_data(old_key):
                 condition += ", and all stored data that the old key has encrypted or wrapped is encrypted again"
-            warning = f"the old key is not changed. When {condition}: " + Command(
-                "key disable", old_name, cluster=SAME_CLUSTER
-            )
-            if access.wanted.has_quorum:
-                warning += " --bundle approve.json"
+            approval = {"--bundle": "approve.json"} if access.wanted.has_quorum else None
+            disable = Command("key disable", old_name, cluster=SAME_CLUSTER, options=approval)
+            warning = f"the old key is not changed. When {condition}: " + disable
             plan = self.use(ChangePlanning).make_plan("", scope, replica, steps, preconditions, (warning,))
         title = self.use(PlannedTokens).title(f"rotate {old_key.title} to {label}", replica)
         warnings = [*access.warnings, *_trust_warnings(old_key, old_label, label)]
