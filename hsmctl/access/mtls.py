@@ -46,7 +46,7 @@ from hsmctl.host.rules.mtls import (
     too_few_hosts,
 )
 from hsmctl.host.rules.quorum import QuorumTopic
-from hsmctl.host.rules.user import ADMIN_NAME, FULL
+from hsmctl.host.rules.user import ADMIN_NAME, FULL, UNKNOWN, not_reported
 from hsmctl.key.admin_login.admins import Admins
 from hsmctl.state.remember import remember_deletion
 from hsmctl.state.rules.observation import StoredFinding
@@ -399,6 +399,9 @@ class MutualTls(AdminPlans):
         """
         yield "checking the coverage"
         anchor = self._find_step_anchor(step)
+        if anchor and anchor.coverage == UNKNOWN:
+            unreported = not_reported("cannot check the trust anchor")
+            raise Partial(unreported.what, unreported.why, unreported.hint)
         if anchor is None or anchor.coverage != FULL:
             state = f"coverage {anchor.coverage}" if anchor else "not registered"
             raise Partial(

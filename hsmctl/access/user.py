@@ -48,6 +48,7 @@ from hsmctl.host.rules.user import (
     INCONSISTENT,
     KMS_USER,
     NO_ADMIN,
+    UNKNOWN,
     HsmUser,
     Role,
     UserDefect,
@@ -55,6 +56,7 @@ from hsmctl.host.rules.user import (
     as_admin,
     check_name,
     find,
+    not_reported,
     with_known,
     with_retired,
 )
@@ -355,6 +357,8 @@ class UserAccounts(AdminPlans):
         """
         users = self.list(cluster, access.host).users
         user = find(users, name)
+        if user.coverage == UNKNOWN:
+            raise not_reported(f"user {user.name}")
         if UserDefect.COVERAGE not in user.troubles:
             raise Conflict(
                 f"user {user.name}", "every connected HSM has it", Command("user list", cluster=SAME_CLUSTER)
@@ -368,11 +372,13 @@ class UserAccounts(AdminPlans):
         admin = find(users, name)
         if admin.healthy:
             return
+        if not admin.has_defect:
+            raise not_reported(f"admin {name} cannot repair a user", "its role, lock or coverage")
         other = acting_admin(self.connection.for_advice(users, cluster))
         fix = "restore a backup: every admin has a problem"
         if other is None:
             fix = str(self.use(Lockouts).fix(cluster, users))
-        elif any(user.name == other and user.healthy for user in users):
+        elif any(user.name == other and not user.has_defect for user in users):
             fix = f"--admin {shell_word(other)}"
         raise Conflict(f"admin {name} cannot repair a user", admin.problems, fix)
 
@@ -557,6 +563,9 @@ class UserAccounts(AdminPlans):
                 raise _missed_change_error(inputs.name, "the user does not exist")
             coverage = _GONE
         else:
+            if user.coverage == UNKNOWN:
+                unreported = not_reported(f"cannot check user {inputs.name}")
+                raise Partial(unreported.what, unreported.why, unreported.hint)
             if not inputs.gone and user.coverage != FULL:
                 raise _missed_change_error(inputs.name, f"coverage {user.coverage}")
             coverage = user.coverage
@@ -731,7 +740,7 @@ def _effects_on_approver(user: HsmUser) -> ChangeEffects:
 
 
 def _single_admin_warnings(deleted: HsmUser, users: Sequence[HsmUser]) -> tuple[str, ...]:
-    remaining = [user.name for user in users if user.role == Role.ADMIN and user.healthy and user != deleted]
+    remaining = [user.name for user in users if user.role == Role.ADMIN and not user.has_defect and user != deleted]
     if deleted.role != Role.ADMIN or len(remaining) != 1:
         return ()
     return (
@@ -743,7 +752,7 @@ def _single_admin_warnings(deleted: HsmUser, users: Sequence[HsmUser]) -> tuple[
 def _mfa_warnings(user: HsmUser, users: Sequence[HsmUser]) -> tuple[str, ...]:
     """Warn that only another admin can disable the MFA of an admin who has lost the key."""
     other_admins = [other for other in users if other.role == Role.ADMIN and other.name != user.name]
-    if user.role != Role.ADMIN or any(admin.healthy for admin in other_admins):
+    if user.role != Role.ADMIN or not all(admin.has_defect for admin in other_admins):
         return ()
     only_admin = "the only working admin" if other_admins else "the only admin"
     return (
@@ -790,6 +799,8 @@ def _require_role(user: HsmUser) -> Role:
     Raises:
         Conflict: HSMs disagree about it, or the user belongs to the service.
     """
+    if user.role == UNKNOWN:
+        raise not_reported(f"user {user.name}", "its role")
     if user.role not in tuple(Role):
         raise Conflict(
             f"user {user.name}",

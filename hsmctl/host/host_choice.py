@@ -20,7 +20,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, Unreachable
 from hsmctl.base.time_limit import current_limit
 from hsmctl.host.rules.serving import SkippedHost
-from hsmctl.host.rules.skipped_hosts import Overtaken, skipped_host
+from hsmctl.host.rules.skipped_hosts import Overtaken, naming_every_host, skipped_host
 from hsmctl.host.skip_notices import SkipNotices
 
 T = TypeVar("T")
@@ -264,15 +264,16 @@ def _describe_failures(
 def _final_error(search: HostSearch[T], failures: Mapping[str, _Failure]) -> HsmctlError:
     """Return the error of a search in which no host worked.
 
-    If a host serves the cluster, the error has the type and hint of the first such host, and lists the reasons of all
-    hosts. Otherwise it is the first refusal, or else what `search.none_serves` makes of all errors.
+    It lists the reasons of all hosts. It has the type and hint of the first host that serves the cluster, or else of
+    the first refusal. Otherwise it is what `search.none_serves` makes of all errors.
     """
     serving_hosts = [host for host, failure in failures.items() if failure.serves]
     if serving_hosts:
         error = failures[serving_hosts[0]].error
         reasons = "; ".join(f"{host}: {failure.error.why or failure.error}" for host, failure in failures.items())
         return type(error)(f"no client host connects to {search.cluster_id}", reasons, error.hint)
+    errors = {host: failure.error for host, failure in failures.items()}
     for failure in failures.values():
         if failure.is_refusal:
-            return failure.error
-    return search.none_serves({host: failure.error for host, failure in failures.items()})
+            return naming_every_host(search.cluster_id, errors, failure.error)
+    return search.none_serves(errors)

@@ -16,7 +16,7 @@ from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.cluster.parked import intended_size
 from hsmctl.connection import Service
-from hsmctl.host.rules.user import Role
+from hsmctl.host.rules.user import Role, not_reported
 from hsmctl.integration.rules.finding import bad, ok, unread, warn
 from hsmctl.integration.rules.guides import GUIDES, GuideStep, GuideValues, vault_labels
 from hsmctl.integration.rules.key_checks import cluster_finding
@@ -73,7 +73,9 @@ class IntegrationGuides(Service):
         if user is None or user.role == Role.ADMIN:
             fix = Command("user create", name, cluster=SAME_CLUSTER, options={"--role": Blank("ROLE")})
             return bad("crypto user", f"the cluster has no crypto user {name}", fix)
-        if not user.healthy:
+        if not (user.healthy or user.has_defect):
+            return unread("crypto user", not_reported(f"user {name}", "its role, lock or coverage"))
+        if user.has_defect:
             return bad(
                 "crypto user", f"{name} is locked, or differs between HSMs", Command("user list", cluster=SAME_CLUSTER)
             )

@@ -18,6 +18,8 @@ from hsmctl.token.rules.return_values import NAMES, meaning
         ('"key-reference": "0x0000000000000021"\nslot 0 (0x1)\nrv = CKR_PIN_LOCKED (0xa4)', "CKR_PIN_LOCKED (0x0A4)"),
         ("open_session: PKCS#11 C_Login on slot 1 failed with return value 164.", "CKR_PIN_LOCKED (0x0A4)"),
         ("sun.security.pkcs11.wrapper.PKCS11Exception: 0x000000A4", "CKR_PIN_LOCKED (0x0A4)"),
+        ("[cloudhsm_pkcs11::session::C_Login] C_Login failed, returning 0x000000a4", "CKR_PIN_LOCKED (0x0A4)"),
+        ("C_Login failed, returning\u00a00x000000a4", "CKR_PIN_LOCKED (0x0A4)"),
         ("6", "CKR_FUNCTION_FAILED (0x006)"),
         ("0x80000001", "CKR_VENDOR_DEFINED + 0x1"),
     ],

@@ -166,6 +166,14 @@ def test_a_refusal_is_the_error_if_no_other_host_answers(world):
     assert run(world, "user list").code == ExitCode.DENIED
 
 
+@pytest.mark.parametrize("line", ["user list", "sync check --via host", "quorum status"])
+@pytest.mark.parametrize("kind", [HostDown, Denied])
+def test_if_no_host_answers_each_is_named_with_its_cause(world, line, kind):
+    world.consoles.cluster.down = {"app1": kind("SSH", "first cause"), "app2": Unreachable("SSH", "second cause")}
+    ran = run(world, line)
+    assert "app1: SSH: first cause; app2: SSH: second cause" in " ".join((ran.out + ran.err).split())
+
+
 def test_a_refused_ssh_login_is_not_repeated_for_each_session(world):
     world.consoles.cluster.down["app1"] = Denied("app1", "login refused")
     console = world.hsmctl().console

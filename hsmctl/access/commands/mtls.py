@@ -26,7 +26,7 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.mtls import MtlsEnforcement, MtlsState
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.user import FULL
+from hsmctl.host.rules.user import FULL, UNKNOWN, is_uneven
 
 _allow_unreachable_option = click.option(
     ALLOW_UNREACHABLE, metavar="REASON", default="", help="Allow although a client host could no longer connect."
@@ -77,8 +77,10 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
     """
     connection = session.connection
     document = _status_document(connection.use(MutualTls).state(connection.account.cluster_or_only(cluster), client))
-    is_missing_somewhere = any(row.coverage != FULL for row in document.anchors)
-    code = ExitCode.NO if is_missing_somewhere else ExitCode.OK
+    coverages = {row.coverage for row in document.anchors}
+    code = ExitCode.UNKNOWN if UNKNOWN in coverages else ExitCode.OK
+    if any(map(is_uneven, coverages)):
+        code = ExitCode.NO
     return session.show(STATUS, document, region=connection.aws.plane.region, code=code)
 
 
@@ -184,7 +186,7 @@ def _status_document(state: MtlsState) -> MtlsStatus:
 
 
 def _anchor_glyph(row: AnchorRow) -> str:
-    mark = Mark.REPORTED if row.coverage == FULL else Mark.BAD
+    mark = {FULL: Mark.REPORTED, UNKNOWN: Mark.UNREADABLE}.get(row.coverage, Mark.BAD)
     return mark.glyph
 
 

@@ -14,6 +14,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from hsmctl.agent.curves import CA_CURVE_NAMES, curve_named
+from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.certificate_signatures import (
     is_authority,
     is_issued_by,
@@ -124,6 +125,7 @@ def _parse_first_certificate(text: str, what: str) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificates(text.encode())[0]
     except (ValueError, IndexError) as error:
+        refuse_loose_encoding(error, what, text)
         raise UsageError(what, "not a certificate in PEM", "openssl x509 -noout -in FILE") from error
 
 

@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.utils import CryptographyDeprecationWarning
 from cryptography.x509.oid import NameOID
 
+from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.certificate_signatures import extensions_fault, is_issued_by, weak_hash
 from hsmctl.base.errors import Denied, UsageError
 from hsmctl.state.rules.initialization import HardwareStatement
@@ -143,7 +144,8 @@ def _parse_certificates(data: bytes) -> list[x509.Certificate]:
             if b"-----BEGIN" in data:
                 return x509.load_pem_x509_certificates(data)
             return [x509.load_der_x509_certificate(data)]
-    except ValueError:
+    except ValueError as error:
+        refuse_loose_encoding(error, "the root certificate")
         return []
 
 

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Self
 
 from hsmctl.agent.curves import CA_CURVE_NAMES, curve_named
 from hsmctl.aws.cluster import Certificates
+from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.certificate_signatures import (
     extensions_fault,
     is_issued_by,
@@ -198,6 +199,7 @@ def _parse_pem(document: str) -> x509.Certificate | x509.CertificateSigningReque
             return x509.load_pem_x509_csr(document.encode())
         return x509.load_pem_x509_certificates(document.encode())[0]
     except (ValueError, IndexError) as error:
+        refuse_loose_encoding(error, "the certificate or CSR", kind=Conflict)
         raise _refusal("a document is neither a PEM certificate nor a CSR") from error
 
 
@@ -210,6 +212,7 @@ def _parse_anchor_chain(anchor: str) -> list[x509.Certificate]:
     try:
         chain = x509.load_pem_x509_certificates(anchor.encode())
     except ValueError as error:
+        refuse_loose_encoding(error, "the trust anchor", anchor, Conflict)
         raise _refusal("the trust anchor is not PEM") from error
     if len(chain) == 1 and len(anchor) > MAX_CERTIFICATE_BYTES:
         raise _refusal(f"a single root certificate has at most {MAX_CERTIFICATE_BYTES // 1024} KB")

@@ -6,7 +6,6 @@ this module to recognize a wrong or expiring CA.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from typing import Self
@@ -16,6 +15,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.certificate_signatures import is_issued_by, parse_certificates
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, NoCustomerCa, OtherCa, reason
@@ -87,10 +87,12 @@ def issuing_ca(certificate: str, cluster: Cluster, hint: str) -> x509.Certificat
         hint: The next step that the error suggests.
     """
     issued = cluster.certificates.cluster
-    with suppress(ValueError, IndexError):
+    try:
         issuer = x509.load_pem_x509_certificates(in_issuing_order(certificate).encode())[0]
         if not issued or is_issued_by(x509.load_pem_x509_certificate(issued.encode()), issuer):
             return issuer
+    except (ValueError, IndexError) as error:
+        refuse_loose_encoding(error, f"the CA's certificate or that of {cluster.cluster_id}", kind=Conflict)
     raise OtherCa("not the cluster's CA", f"it did not issue the certificate of {cluster.cluster_id}", hint)
 
 

@@ -21,6 +21,7 @@ from hsmctl.host.host_choice import HostChoice, HostSearch
 from hsmctl.host.io.cli_console import CliConsole, CliConsoles
 from hsmctl.host.io.trusted_ca import check_trusted_ca
 from hsmctl.host.rules.serving import NotServing, SkippedHost, judge_serving, not_served_error
+from hsmctl.host.rules.skipped_hosts import naming_every_host
 
 
 @dataclass(slots=True)
@@ -145,15 +146,15 @@ class ConsoleChooser:
 def _join_errors(cluster: Cluster, errors: Mapping[str, HsmctlError]) -> HsmctlError:
     """Return one error for hosts that do not serve the cluster or could not be read.
 
-    If no configuration could be judged, it is the last host's error. If all were judged, it is NotServed. If only some
-    were, it is Unreachable.
+    If no configuration could be judged, it is of the kind of the last host's error. If all were judged, it is
+    NotServed. If only some were, it is Unreachable.
     """
     verdicts = {
         name: error.verdict for name, error in errors.items() if isinstance(error, NotServing) and error.verdict
     }
     unread = {name: error for name, error in errors.items() if name not in verdicts}
     if not verdicts:
-        return list(unread.values())[-1]
+        return naming_every_host(cluster.cluster_id, unread, list(unread.values())[-1])
     refusal = not_served_error(cluster, list(verdicts.items()))
     if not unread:
         return refusal

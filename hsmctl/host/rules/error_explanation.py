@@ -17,13 +17,15 @@ from hsmctl.host.rules.cli_messages import find_known_messages
 from hsmctl.host.rules.java_messages import JAVA_MESSAGES
 from hsmctl.token.rules.return_values import NAMES, VENDOR_DEFINED, meaning
 
+_OTHER_SPACE = re.compile(r"[^\S \r\n]")
+"""Matches a tab, or a no-break space, as in text that was copied from a browser or a chat."""
 _NUMBERS = {name: number for number, name in NAMES.items()}
 _NAME = re.compile(r"\bCKR_[A-Z0-9_]+\b")
 _NUMBER = r"(0x[0-9a-f]{1,16}|[0-9]{1,10})\b"
 _BARE_NUMBER = re.compile(r"0x[0-9a-f]{1,8}|[0-9]{1,10}", re.IGNORECASE)
 """A number that may be a return value. Longer ones are not: a key reference has 16 digits."""
 _NUMBER_AFTER_KEYWORD = re.compile(
-    r"\b(rv|ck_rv|ckr|ret|rc|return (?:value|code)|error code|returned|failed with|failed|error|PKCS11Exception"
+    r"\b(rv|ck_rv|ckr|ret|rc|return (?:value|code)|error code|return(?:ed|ing)|failed with|failed|error|PKCS11Exception"
     rf"|C_\w+(?:\(\))?(?= ?[:=]))\b[ :=(\[]{{1,4}}{_NUMBER}(?![.-]\w| (?:key|object|slot|byte|session|time)s?\b)",
     re.IGNORECASE,
 )
@@ -71,6 +73,7 @@ class Explanation:
 
 def explain(text: str) -> tuple[Explanation, ...]:
     """Return an explanation for each recognized part of a text, messages first; empty if there is none."""
+    text = _OTHER_SPACE.sub(" ", text)
     messages = tuple(
         Explanation(found=entry.text, source=entry.where, means=entry.means, next=entry.next, page=entry.page)
         for entry in find_known_messages(text)

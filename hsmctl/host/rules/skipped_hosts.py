@@ -14,6 +14,8 @@ the operator, and flags that decide who hears of it:
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, DeviceError, HsmctlError, TimedOut, Unreachable, UsageError
 from hsmctl.host.rules.client_check import DamagedConfiguration
@@ -43,6 +45,14 @@ def is_cut_short(error: HsmctlError, *, has_time_left: bool) -> bool:
     That says nothing about the host. A program that stays silent while time is left has hung.
     """
     return isinstance(error, HostDown | ConnectionLost) or (isinstance(error, TimedOut) and not has_time_left)
+
+
+def naming_every_host(cluster_id: str, errors: Mapping[str, HsmctlError], leading: HsmctlError) -> HsmctlError:
+    """Return an error of the kind and with the hint of `leading`, which names each host with its own cause."""
+    if len(errors) == 1:
+        return leading
+    reasons = "; ".join(f"{host}: {error}" for host, error in errors.items())
+    return type(leading)(f"no client host can be used for {cluster_id}", reasons, leading.hint)
 
 
 def skipped_host(

@@ -3,7 +3,8 @@
 CloudHSM does not replicate users, so they can differ between HSMs; cloudhsm-cli then prints `inconsistent`. Every value
 covers only the HSMs that one client host is connected to: `full` means on all of those. A user's "troubles" are the
 ways in which it is locked or inconsistent (`UserDefect`). New values from a later cloudhsm-cli are kept unchanged, and
-every value that is not known to be good counts as a problem.
+every value that is not known to be good counts as a problem. A member that is left out is `unknown`: it proves nothing,
+and is no reason for a repair.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ INCONSISTENT = "inconsistent"
 UNKNOWN = "unknown"
 """The value if an answer lacks the member."""
 ENABLED = "enabled"
+UNREPORTED_FIX = Command("doctor", cluster=SAME_CLUSTER)
+"""The next step if cloudhsm-cli leaves out a member: it names what this release answers differently."""
 
 ADMIN_NAME = "admin"
 """The only user who can enforce mTLS (user guide, cluster mtls set-enforcement)."""
@@ -68,6 +71,11 @@ class HsmUser:
     def healthy(self) -> bool:
         """Whether the user is the same on every connected HSM and not locked."""
         return not self.troubles
+
+    @property
+    def has_defect(self) -> bool:
+        """Whether it is known to be locked or to differ between HSMs."""
+        return any(trouble is not UserDefect.UNKNOWN for trouble in self.troubles)
 
     @property
     def troubles(self) -> tuple[UserDefect, ...]:
@@ -123,7 +131,7 @@ class UserDefect(StrEnum):
         if self in (UserDefect.LOCKED, UserDefect.LOCKED_SOMEWHERE):
             return Command("user unlock", name, cluster=SAME_CLUSTER)
         if self is UserDefect.UNKNOWN:
-            return Command("user list", cluster=SAME_CLUSTER)
+            return UNREPORTED_FIX
         return Command("user repair", name, cluster=SAME_CLUSTER)
 
 
@@ -149,13 +157,23 @@ _WORDS: Mapping[UserDefect, str] = {
 }
 _DEFECT_TESTS: Mapping[UserDefect, Callable[[HsmUser], bool]] = {
     UserDefect.ROLE: lambda user: user.role == INCONSISTENT,
-    UserDefect.COVERAGE: lambda user: user.coverage not in (FULL, UNKNOWN),
+    UserDefect.COVERAGE: lambda user: is_uneven(user.coverage),
     UserDefect.LOCKED: lambda user: user.locked == "true" and not user.is_retired,
     UserDefect.LOCKED_SOMEWHERE: lambda user: user.locked not in ("true", "false", UNKNOWN),
-    UserDefect.MFA: lambda user: user.mfa not in ("", ENABLED),
-    UserDefect.QUORUM: lambda user: user.quorum not in ("", ENABLED),
-    UserDefect.UNKNOWN: lambda user: UNKNOWN in (user.role, user.locked, user.coverage),
+    UserDefect.MFA: lambda user: user.mfa not in ("", ENABLED, UNKNOWN),
+    UserDefect.QUORUM: lambda user: user.quorum not in ("", ENABLED, UNKNOWN),
+    UserDefect.UNKNOWN: lambda user: UNKNOWN in (user.role, user.locked, user.coverage, user.mfa, user.quorum),
 }
+
+
+def is_uneven(coverage: str) -> bool:
+    """Return whether a coverage says that some HSM lacks the item. One that is left out does not."""
+    return coverage not in (FULL, UNKNOWN)
+
+
+def not_reported(what: str, member: str = "whether every HSM has it") -> Conflict:
+    """Return the refusal of a change that depends on a member which cloudhsm-cli has left out."""
+    return Conflict(what, f"cloudhsm-cli does not report {member}", UNREPORTED_FIX)
 
 
 def with_retired(users: Iterable[HsmUser], retired_names: Iterable[str]) -> tuple[HsmUser, ...]:
@@ -272,17 +290,23 @@ def as_admin(advice: str, admin: str | None) -> str:
 def check_may_log_in(user: HsmUser, role: Role, users: Sequence[HsmUser] = ()) -> None:
     """Refuse a login that would fail and count as a failed attempt. The hint names an admin among `users`.
 
+    A crypto user logs in even if its lock or coverage is not reported, as applications do. An admin does not, because
+    its changes could not be read back.
+
     Raises:
-        Denied: the user is locked, or not the same on every HSM.
+        Denied: the user is locked, is not the same on every HSM, or too little is reported about it.
         Conflict: the user has another role.
     """
-    if user.locked != "false":
+    if user.locked not in ("false", UNKNOWN):
         word = "locked" if user.locked == "true" else f"locked: {user.locked}"
         unlock = Command("user unlock", user.name, cluster=SAME_CLUSTER)
         raise Denied(f"user {user.name}", f"{word}; attempts left: unknown", as_admin(unlock, acting_admin(users)))
-    if user.coverage != FULL or user.role == INCONSISTENT:
+    if is_uneven(user.coverage) or user.role == INCONSISTENT:
         why = "it is inconsistent across HSMs, so a login may fail on some; attempts left: unknown"
         raise Denied(f"user {user.name}", why, as_admin(UserDefect.COVERAGE.repair(user.name), acting_admin(users)))
+    if user.role == UNKNOWN or (user.role == role == Role.ADMIN and UNKNOWN in (user.locked, user.coverage)):
+        why = "cloudhsm-cli does not report its role, lock or coverage, so hsmctl does not try a login"
+        raise Denied(f"user {user.name}", why, UNREPORTED_FIX)
     if user.role != role:
         raise Conflict(f"user {user.name}", f"its role is {user.role}, not {role}", _USER_LIST_COMMAND)
 

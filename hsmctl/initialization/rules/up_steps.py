@@ -39,7 +39,7 @@ from hsmctl.cluster.rules.offline_ca import LaterOptions
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import emptiest_zones, hsm_counts
 from hsmctl.host.rules.client_check import ClientState
-from hsmctl.host.rules.user import FULL, INCONSISTENT, HsmUser, Role
+from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN, HsmUser, Role, not_reported
 from hsmctl.initialization.rules.activation_steps import activation_steps, login_test_step
 from hsmctl.password.rules.typed_place import is_typed
 
@@ -83,6 +83,8 @@ class PlannedUser(Inputs):
         """Raise AlreadyExists unless the cluster's user of this name has the role, and is on every HSM."""
         if (existing.coverage, existing.role) == (FULL, self.role):
             return
+        if UNKNOWN in (existing.coverage, existing.role):
+            raise not_reported(f"user {self.name} exists", "its role or coverage")
         fix: str = Command("user repair", self.name, cluster=SAME_CLUSTER, options={"--role": self.role})
         if existing.role not in (self.role, INCONSISTENT):
             fix = f"a role cannot be changed, so choose another name for the {self.role}"

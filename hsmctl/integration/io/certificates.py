@@ -17,6 +17,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.certificate_signatures import issuer_of, subject_of
 from hsmctl.base.command import Blank
 from hsmctl.base.errors import Conflict
@@ -39,6 +40,7 @@ def read_certificates(pem: str, source: str) -> list[ServiceCertificate]:
     try:
         return [_to_service_certificate(certificate) for certificate in x509.load_pem_x509_certificates(pem.encode())]
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
+        refuse_loose_encoding(error, source, pem, Conflict)
         raise Conflict(source, "it holds no valid certificate", "give the certificate with --cert") from error
 
 

@@ -16,7 +16,7 @@ from hsmctl.base.text_format import printable, short_label
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Page
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import FULL
+from hsmctl.host.rules.user import is_uneven
 from hsmctl.key.rules.new_key_uses import abilities
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.key_purpose import HALVES
@@ -73,7 +73,7 @@ class KeySharing:
             reference=report.reference,
             owner=", ".join(report.owners),
             shared_with=tuple(sorted(report.shared)),
-            shared_on_some_hsms=tuple(sorted(user for user, coverage in report.shared.items() if coverage != FULL)),
+            shared_on_some_hsms=tuple(sorted(user for user, coverage in report.shared.items() if is_uneven(coverage))),
             use_quorum=report.use_quorum,
             manage_quorum=report.manage_quorum,
         )

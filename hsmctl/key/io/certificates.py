@@ -15,6 +15,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
+from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.certificate_signatures import issuer_of, subject_of
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
@@ -105,6 +106,7 @@ def certificate_facts(der: bytes) -> CertificateFacts:
         subject = subject_of(certificate).rfc4514_string()
         issuer = issuer_of(certificate).rfc4514_string()
     except (KeyError, TypeError, ValueError, x509.InvalidVersion) as error:
+        refuse_loose_encoding(error, "the certificate", der)
         raise UsageError(
             "cannot read the certificate", str(error), Command("key cert list", cluster=SAME_CLUSTER)
         ) from error

@@ -18,6 +18,7 @@ from asn1crypto import parser
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, pkcs7
 
+from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import PemBlock, binary_of, pem_blocks, text_of
 from hsmctl.base.text_file import lookalike
@@ -196,7 +197,8 @@ def _der_parts(data: bytes) -> list[FilePart]:
             size = parser.peek(data)
             parts += _der_object(data[:size])
             data = data[size:]
-    except (ValueError, UnsupportedAlgorithm):
+    except (ValueError, UnsupportedAlgorithm) as error:
+        refuse_loose_encoding(error, "a certificate in the PKCS#7 bundle")
         return []
     return parts
 

@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import NameOID
 
+from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.certificate_signatures import extensions_fault, subject_of
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
@@ -219,6 +220,7 @@ def _read_request(data: bytes) -> x509.CertificateSigningRequest:
     try:
         return x509.load_der_x509_csr(requests[0].data)
     except (ValueError, x509.InvalidVersion) as error:
+        refuse_loose_encoding(error, "the certificate signing request")
         raise UsageError(
             "cannot read the certificate signing request", "it is damaged", "ask the requester for a new copy"
         ) from error

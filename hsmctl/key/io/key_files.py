@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from hsmctl.agent.curves import X25519, curve_named
+from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import PemBlock
@@ -323,6 +324,7 @@ def _encode_certificate(der: bytes, encoding: str) -> bytes:
     try:
         return x509.load_der_x509_certificate(der).public_bytes(Encoding.PEM)
     except ValueError as error:
+        refuse_loose_encoding(error, "the certificate", der)
         raise UsageError(
             "cannot read the certificate", "the object's value is not a certificate", "--format der writes it unchanged"
         ) from error

@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa, x25519
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.certificate_signatures import subject_of
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Secret
@@ -84,6 +85,7 @@ def parse_certificate(der: bytes) -> Imported:
     try:
         return _import_certificate(x509.load_der_x509_certificate(der))
     except (KeyError, TypeError, ValueError, x509.InvalidVersion) as error:
+        refuse_loose_encoding(error, "the certificate", der)
         raise UsageError("cannot read the certificate", "it is damaged", "check it: openssl x509 -in FILE") from error
 
 

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
 from cryptography.x509.oid import PublicKeyAlgorithmOID
 
+from hsmctl.base.certificate_encoding import is_parse_error, not_strictly_encoded
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.key.io.file_formats import Content, FilePart
@@ -79,13 +80,22 @@ def open_pkcs12(data: bytes, passphrase: Callable[[], Secret]) -> list[FilePart]
 def _load_pkcs12(data: bytes, passphrase: Callable[[], Secret]) -> pkcs12.PKCS12KeyAndCertificates:
     with warnings.catch_warnings(action="ignore"):  # about BER, which Java and Windows write
         with suppress(InternalError, ValueError):
-            return pkcs12.load_pkcs12(data, None)
+            return _parse_pkcs12(data, None)
         try:
-            return pkcs12.load_pkcs12(data, passphrase().reveal().encode())
+            return _parse_pkcs12(data, passphrase().reveal().encode())
         except (InternalError, ValueError) as error:
             why = "the passphrase is wrong, or it is damaged"
             hint = "check it: openssl pkcs12 -noout -in FILE"
             raise UsageError("cannot open the PKCS#12 keystore", why, hint) from error
+
+
+def _parse_pkcs12(data: bytes, password: bytes | None) -> pkcs12.PKCS12KeyAndCertificates:
+    try:
+        return pkcs12.load_pkcs12(data, password)
+    except ValueError as error:
+        if is_parse_error(error):  # `cryptography` parses the certificates once OpenSSL has opened and read them
+            raise not_strictly_encoded(error, "a certificate in the PKCS#12 keystore") from error
+        raise
 
 
 def _load(data: bytes, password: bytes | None) -> object:

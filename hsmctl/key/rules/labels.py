@@ -11,7 +11,7 @@ from hsmctl.base.command import Command, OptionAdvice
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import FULL
+from hsmctl.host.rules.user import FULL, UNKNOWN
 from hsmctl.key.rules.change_steps import kind_of
 from hsmctl.key.rules.sharing import reported_identity
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
@@ -88,9 +88,11 @@ def missing_key_label_conflicts(
             if report.coverage == FULL:
                 why = f"the {holder.object_class} {report.reference} has it on some HSMs"
             check = Command("sync check", cluster=cluster_id)
-            failures[label] = label_in_use_failure(
-                label, why, "choose another label; to repair that key, start with " + check
-            )
+            fix = "choose another label; to repair that key, start with " + check
+            if report.coverage == UNKNOWN:
+                why = f"cloudhsm-cli lists the {holder.object_class} {report.reference}"
+                fix = "choose another label"
+            failures[label] = label_in_use_failure(label, why, fix)
     return tuple(failures.values())
 
 

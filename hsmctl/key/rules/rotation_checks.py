@@ -16,7 +16,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import FULL
+from hsmctl.host.rules.user import FULL, is_uneven
 from hsmctl.key.rules.key_access import KeyAccess
 
 SAME_USERS = "rotated-key-users"
@@ -69,7 +69,7 @@ def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
         )
     else:
         yield from _unmet_for_quorum(old, name)
-    if partly_shared := sorted(user for user, coverage in old.shared.items() if coverage != FULL):
+    if partly_shared := sorted(user for user, coverage in old.shared.items() if is_uneven(coverage)):
         yield Precondition(
             what=f"every HSM shares {name} with the same users",
             problem=f"it is unclear who should get the key that replaces {name}",

@@ -16,7 +16,18 @@ from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import ENABLED, FULL, HsmUser, Role, acting_admin, as_admin
+from hsmctl.host.rules.user import (
+    ENABLED,
+    FULL,
+    UNKNOWN,
+    UNREPORTED_FIX,
+    HsmUser,
+    Role,
+    acting_admin,
+    as_admin,
+    is_uneven,
+    not_reported,
+)
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 MOST_USERS = 7
@@ -101,6 +112,8 @@ def user_check(user: HsmUser, owner: str, users: Sequence[HsmUser] = (), *, shar
         else:
             why = f"its role is {user.role}"
         return _failed_precondition(what, problem, why, Command("user list", cluster=SAME_CLUSTER))
+    if shared and user.coverage == UNKNOWN:
+        return _failed_precondition(what, problem, not_reported(user.name).why, UNREPORTED_FIX)
     if shared and user.coverage != FULL:
         repair = as_admin(Command("user repair", user.name, cluster=SAME_CLUSTER), acting_admin(users))
         return _failed_precondition(what, problem, "it is missing on at least one HSM", repair)
@@ -162,7 +175,7 @@ def _key_checks(
     if key.coverage != FULL:
         yield _failed_precondition(
             f"every HSM has {name}",
-            f"{name} is not on every HSM",
+            f"{name} is not on every HSM" if is_uneven(key.coverage) else f"{name} may not be on every HSM",
             f"its coverage is {key.coverage}",
             Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}),
             "not on every HSM",

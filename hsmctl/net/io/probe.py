@@ -17,6 +17,7 @@ from typing import Self
 from cryptography import x509
 
 from hsmctl.base.bytestream import ByteStream
+from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Unreachable, UsageError, reason
@@ -232,6 +233,7 @@ def _load_ca_certificates(file: Path) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(read_certificates(file).encode())
     except (OSError, ValueError) as error:
+        refuse_loose_encoding(error, str(file))
         raise UsageError(
             f"no customer CA certificate in {file}", reason(error), Command("config show", cluster=None)
         ) from error

@@ -12,7 +12,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import list_names, pluralize
-from hsmctl.host.rules.user import FULL
+from hsmctl.host.rules.user import FULL, is_uneven
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.listing.key_scope import KeyScope
@@ -73,7 +73,8 @@ def judge_keys_by_evidence(
     counts = {name: count for name, count in evidence.counts.get(KEY_METRIC, {}).items() if name in lost | remaining}
     uneven_keys = [key for key in evidence.known_keys if key.token and key.coverage != FULL]
     uneven_names = tuple(sorted({key.label or key.reference or "an unnamed key" for key in uneven_keys}))
-    uneven_text = f"not on every HSM: {list_names(uneven_names)}" if uneven_names else ""
+    state = "not on every HSM" if any(is_uneven(key.coverage) for key in uneven_keys) else "listed without coverage"
+    uneven_text = f"{state}: {list_names(uneven_names)}" if uneven_names else ""
     if remaining <= counts.keys() and (surplus := max(counts.values()) - max(counts[name] for name in remaining)):
         says = f"a failed HSM holds {pluralize(surplus, 'key')} more than any remaining one (from key counts)"
         return RecoveryFinding(

@@ -33,7 +33,7 @@ from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import FULL, Role, check_name
+from hsmctl.host.rules.user import FULL, UNKNOWN, Role, check_name, is_uneven, not_reported
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.removing.holds import ClusterHolds
@@ -193,6 +193,8 @@ class KeyRepair(Service):
         user = check_name(user)
         reported_key = self._repairable_key(cluster, access, key, owner)
         # `shared` has each user's coverage: `full` if the key is shared with the user on every HSM.
+        if reported_key.shared.get(user) == UNKNOWN:
+            raise not_reported(f"sharing {_key_title(reported_key)} with {user}", "whether the HSMs agree")
         if reported_key.shared.get(user, FULL) == FULL:
             sharing = "with them" if user in reported_key.shared else "not with them"
             raise Conflict(
@@ -231,6 +233,8 @@ class KeyRepair(Service):
                 "name the key by its reference, 0x…, and its owner with --crypto-user",
             )
         (reported_key,) = keys
+        if reported_key.coverage == UNKNOWN:
+            raise not_reported(_key_title(reported_key))
         if reported_key.coverage != FULL:
             why = f"its coverage is {reported_key.coverage}: hsmctl does not repair key material"
             hint = "wait for AWS to copy the key, then run " + Command("sync check", cluster=cluster.cluster_id)
@@ -302,7 +306,7 @@ class KeyRepair(Service):
         if not keys or keys[0].coverage != FULL:
             return {**results, _STILL_DIFFERENT: "the key was not found on every HSM"}
         key = keys[0]
-        users = [user for user, coverage in {**key.owners, **key.shared}.items() if coverage != FULL]
+        users = [user for user, coverage in {**key.owners, **key.shared}.items() if is_uneven(coverage)]
         if disagreements := [*key.differing, *users]:
             return {**results, _STILL_DIFFERENT: ", ".join(disagreements)}
         hold = self.connection.holds.of(inputs.cluster_id)

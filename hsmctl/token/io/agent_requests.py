@@ -10,7 +10,8 @@ A `template` maps PKCS#11 attribute names, in lower case and without CKA_, to th
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import lru_cache
 from operator import itemgetter
 from typing import Any
@@ -109,7 +110,8 @@ class TokenUses:
     def use(self, how: str, key: Key, mechanism: Mechanism, data: bytes) -> KeyOutput:
         """Process data with a key; `how` is sign, encrypt or decrypt. The result has the output and any IV."""
         arguments = {"key": _key_to_use(key), "mechanism": _encode_mechanism(mechanism)}
-        return _parse_output(self._ask("use", {**arguments, "how": how, "data": data.hex()}), mechanism)
+        with _explain_pin_for_each_use(key):
+            return _parse_output(self._ask("use", {**arguments, "how": how, "data": data.hex()}), mechanism)
 
     def verify(self, key: Key, mechanism: Mechanism, data: bytes, signature: bytes) -> bool:
         """Return whether the key made this signature of the data."""
@@ -118,8 +120,9 @@ class TokenUses:
 
     def mac(self, key: Key, mechanism: Mechanism, parts: Iterable[bytes]) -> bytes:
         """Return the signature or MAC of data that arrives in parts. The token computes the hash."""
-        self._send_parts("sign", key, mechanism, parts)
-        return bytes.fromhex(self._ask("mac-end", {})["data"])
+        with _explain_pin_for_each_use(key):
+            self._send_parts("sign", key, mechanism, parts)
+            return bytes.fromhex(self._ask("mac-end", {})["data"])
 
     def verify_mac(self, key: Key, mechanism: Mechanism, parts: Iterable[bytes], signature: bytes) -> bool:
         """Return whether the key made this signature or MAC of data that arrives in parts."""
@@ -213,6 +216,22 @@ def key_reference(key: Key) -> dict[str, object]:
         "attributes": sum(BITS.get(name, 0) for name in key.attributes),
         "narrowed_by": to_json(narrowing_attributes(key)),
     }
+
+
+@contextmanager
+def _explain_pin_for_each_use(key: Key) -> Iterator[None]:
+    """Name the cause if a key with CKA_ALWAYS_AUTHENTICATE is refused.
+
+    The login's PIN is not sent again: a smart card can have another PIN for such a key, and locks it after a few tries.
+    """
+    try:
+        yield
+    except DeviceError as error:
+        if error.ckr != "CKR_USER_NOT_LOGGED_IN" or "always_authenticate" not in key.attributes:
+            raise
+        why = "it needs a PIN for each use (CKA_ALWAYS_AUTHENTICATE), which hsmctl does not send"
+        hint = "use a key without that attribute, or a program that asks for the PIN, such as pkcs11-tool"
+        raise DeviceError(f"cannot use {key.title}", why, hint, ckr=error.ckr) from error
 
 
 def _key_to_use(key: Key) -> dict[str, object]:

@@ -8,7 +8,7 @@ from textwrap import wrap
 
 from hsmctl.base.marks import Mark
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import FULL
+from hsmctl.host.rules.user import is_uneven
 from hsmctl.key.rules.lint_rules import Violation
 from hsmctl.screens.state.content.key_rows import KeyGroupRow
 from hsmctl.screens.state.words.capitals import capital
@@ -142,7 +142,7 @@ def _access_facts(report: ReportedKey) -> Iterator[Fact]:
     """Yield a key's owners, the users it is shared with, and the approvals needed to use or manage it."""
     users = []
     for user, coverage in sorted(report.shared.items()):
-        if coverage == FULL:
+        if not is_uneven(coverage):
             users.append(user)
         else:
             users.append(f"{user} (on some HSMs)")

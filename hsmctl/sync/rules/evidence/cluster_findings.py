@@ -289,7 +289,8 @@ def _quorum_findings(
         )
     largest_value = largest_quorum_value(quorum_values)
     approver_count = len(approvers(users))
-    if largest_value and approver_count <= largest_value:
+    uncounted = sum(UNKNOWN in (user.role, user.coverage, user.quorum) for user in users if user.quorum)
+    if largest_value and approver_count + uncounted <= largest_value:
         admins = sum(user.role == Role.ADMIN for user in users)
         says = f"{approver_count} of {admins} admins can approve; {largest_value + 1} needed (one spare)"
         severity = SyncSeverity.NOTE if approver_count == largest_value else SyncSeverity.DRIFT

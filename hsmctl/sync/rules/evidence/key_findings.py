@@ -292,13 +292,12 @@ def _present_key_finding(key: ReportedKey, evidence: ClusterEvidence) -> SyncFin
             caution="Do not delete the key or remove an HSM. Data may depend on either value.",
         )
     missing_users = {user.name for user in evidence.users or () if user.coverage not in (FULL, UNKNOWN)}
-    inconsistent_users = [
-        name for name, coverage in {**key.owners, **key.shared}.items() if coverage not in (FULL, SESSION)
-    ]
+    coverages = {**key.owners, **key.shared}
+    inconsistent_users = [name for name, coverage in coverages.items() if coverage not in (FULL, SESSION, UNKNOWN)]
     users = [name for name in inconsistent_users if name not in missing_users]  # a missing user has its own finding
     if users or key.differing:
         return _repairable_key_finding(key, users, evidence)
-    if key.coverage == UNKNOWN:
+    if UNKNOWN in (key.coverage, *coverages.values()):
         return _base_finding(key, evidence, "was listed without its coverage", SyncSeverity.UNSEEN)
     if key.label == INCONSISTENT:
         says = f"should be renamed: {ClueSource.CLI} prints that word for labels that differ between HSMs"
