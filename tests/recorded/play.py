@@ -7,7 +7,7 @@ The record is a text of entries with an empty line between:
     < correct horse                               a line to type when the run asks for one
     exit 0, stdout                                its exit code, and the streams it wrote to
     writes lab.prom                               its answer is this file: metrics, or a JSON document
-    corrected data.age: the reason                a value that was wrong when it was recorded, and may differ
+    corrected data.age: the reason                a value that has changed on purpose, with a step in upgrading.md
     grows data.kinds                              a list, or a count of things, to which later versions may add
     {"schema": …}                                 its answer, as far as programs read it
 
@@ -35,16 +35,9 @@ from typing import Any
 HERE = Path(__file__).parent
 DATA = HERE.parent / "data" / "recorded"
 FILES = DATA / "files"
-RELEASES = (
-    *("0.1.0-1", "0.1.0-2", "0.1.0-3", "0.1.0-4"),
-    *("0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"),
-)
-"""Oldest first. Four commits were released as 0.1.0; the manual's page `releasing` names them."""
-RECORDS = {
-    name: [DATA / release / name for release in RELEASES if (DATA / release / name).exists()]
-    for name in ("commands.txt", "services.txt", "cluster_up.txt")
-}
-"""The records of one name begin with the same command lines, so one run is compared with all of them."""
+LAST_RELEASE = DATA / "0.11.0"
+RECORDS = ("commands.txt", "services.txt", "cluster_up.txt")
+"""The files of `LAST_RELEASE` that have command lines. Each is run against a lab of its own."""
 VARIES = "<varies>"
 WORDS = ("verdict", "before", "after", "found", "algorithm")
 """Fields whose text programs read; any other text with a space in it is for people and may change."""

@@ -16,6 +16,11 @@ from recorded.play import Entry, Player
 
 from hsmctl.lab.folder import LabFolder
 
+RELEASES = (
+    *("0.1.0-1", "0.1.0-2", "0.1.0-3", "0.1.0-4"),
+    *("0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0"),
+)
+"""Oldest first. Four commits were released as 0.1.0; the manual's page `releasing` names them."""
 RECORDED_IN = "/srv/hsmctl"
 """The folder in which record_state.py works."""
 _STORED = Path(__file__).parents[1] / "data" / "state"
@@ -24,7 +29,7 @@ _SPARE_NETWORKS = range(2, 16)
 
 def stored_since(first_release: str) -> list[Path]:
     """The folders of this release and the later ones; newest first, so that tests of fewer share their copies."""
-    releases = play.RELEASES[play.RELEASES.index(first_release) :]
+    releases = RELEASES[RELEASES.index(first_release) :]
     return [_STORED / release for release in reversed(releases)]
 
 

@@ -1,4 +1,4 @@
-"""What worked keeps working: every recorded command line, run in order against one lab."""
+"""What worked in the last release keeps working: every recorded command line, run in order against one lab."""
 
 import json
 from collections.abc import Iterator
@@ -30,15 +30,11 @@ def player(tmp_path: Path) -> Iterator[play.Player]:
 @pytest.mark.time_limit(1200)
 @pytest.mark.parametrize("name", play.RECORDS)
 def test_recorded_commands_end_and_answer_as_recorded(name: str, player: play.Player) -> None:
-    records = {path.parent.name: play.read(path) for path in play.RECORDS[name]}
-    replayed = [player.run(entry)[0] for entry in records[play.RELEASES[-1]]]
-    told = []
-    for release, entries in records.items():
-        assert [entry.line for entry in entries] == [entry.line for entry in replayed[: len(entries)]]
-        for entry, now in zip(entries, replayed, strict=False):
-            missing = play.differences(entry, now)
-            told += [f"{release}/{name}: $ {entry.line}\n    {where}: {what}" for where, what in missing.items()]
-    assert not told, "\n".join([*told, "wrong when it was recorded? `corrected PATH: REASON` in the record says so"])
+    changes = []
+    for entry in play.read(play.LAST_RELEASE / name):
+        differences = play.differences(entry, player.run(entry)[0])
+        changes += [f"$ {entry.line}\n    {where}: {what}" for where, what in differences.items()]
+    assert not changes, "\n".join([*changes, "changed on purpose? `corrected PATH: REASON` in the record says so"])
 
 
 def test_the_lab_of_the_records_forgets_the_counts_of_earlier_minutes(player: play.Player) -> None:

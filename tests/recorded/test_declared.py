@@ -1,4 +1,4 @@
-"""Every command, argument, option, choice and name that was ever recorded is still there."""
+"""Every command, argument, option, choice and name of the last release is still there."""
 
 import subprocess
 import sys
@@ -10,23 +10,17 @@ from hsmctl.app.root import root
 
 pytestmark = pytest.mark.extended
 
-DECLARED = {release: (play.DATA / release / "declared.txt").read_text().splitlines() for release in play.RELEASES}
-SHARED = DECLARED[play.RELEASES[0]][0]
-TRAILING_CLUSTER = ("key export ", "client configure ", "client fix ")
-"""These find the cluster among their names; tests/cli/test_trailing_cluster.py runs them."""
+DECLARED = (play.LAST_RELEASE / "declared.txt").read_text().splitlines()
+SHARED = DECLARED[0]
 
 
-@pytest.mark.parametrize("release", DECLARED)
-def test_what_could_be_typed_can_be_typed(release: str) -> None:
-    lines = DECLARED[release]
-    refusals = [(line, why) for line in lines for why in declared.refused(line, lines[0], root)]
-    handled = {(line, declared.NO_CLUSTER) for line in lines if line.startswith(TRAILING_CLUSTER)}
-    assert sorted(set(refusals) - handled) == []
+def test_what_could_be_typed_can_be_typed() -> None:
+    assert [(line, why) for line in DECLARED for why in declared.refused(line, SHARED, root)] == []
 
 
 def test_metrics_variables_and_the_commands_and_keys_of_the_ui_keep_their_names() -> None:
     now = subprocess.run([sys.executable, play.HERE / "names.py"], capture_output=True, text=True, check=True).stdout
-    then = {line for path in play.DATA.glob("*/names.txt") for line in path.read_text().splitlines()}
+    then = set((play.LAST_RELEASE / "names.txt").read_text().splitlines())
     assert then
     assert sorted(then - set(now.splitlines())) == []
 

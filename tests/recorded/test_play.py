@@ -71,6 +71,6 @@ def test_variables_stand_before_the_program() -> None:
 
 @pytest.mark.parametrize("name", play.RECORDS)
 def test_a_record_is_read_as_it_is_written(name, tmp_path) -> None:
-    entries = play.read(play.RECORDS[name][-1])
+    entries = play.read(play.LAST_RELEASE / name)
     play.write(entries, tmp_path / "again.txt")
     assert play.read(tmp_path / "again.txt") == entries

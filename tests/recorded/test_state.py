@@ -92,7 +92,9 @@ def test_the_known_certificates_are_read_whole(stored: Player) -> None:
         observation.details for observation in observations if observation.details.keys() == rewritten.keys()
     ]
     for name, details in as_stored.items():
-        later_members = ["is_self_signed", "has_key_usage", "key_identifier", "issuer_identifier"]
+        later_members = []
+        if stored.folder.name not in [folder.name for folder in stored_since("0.11.0")]:
+            later_members += ["is_self_signed", "has_key_usage", "key_identifier", "issuer_identifier"]
         if stored.folder.name not in [folder.name for folder in stored_since("0.9.0")]:
             later_members.append("has_key")
         for certificate, member in product(rewritten[name]["certificates"], later_members):
