@@ -38,7 +38,7 @@ def aws_profiles(environ: Mapping[str, str]) -> set[str]:
 
     Raises UsageError if AWS's tools cannot read one of the files.
     """
-    return {"default", *_read_profiles(environ)}
+    return {"default", *read_profiles(environ)}
 
 
 def describe_profiles(environ: Mapping[str, str]) -> tuple[AwsProfile, ...]:
@@ -46,7 +46,7 @@ def describe_profiles(environ: Mapping[str, str]) -> tuple[AwsProfile, ...]:
 
     Raises UsageError if AWS's tools cannot read one of the files.
     """
-    profiles = _read_profiles(environ)
+    profiles = read_profiles(environ)
     return tuple(
         AwsProfile(
             name=name,
@@ -61,7 +61,7 @@ def describe_profiles(environ: Mapping[str, str]) -> tuple[AwsProfile, ...]:
     )
 
 
-def _read_profiles(environ: Mapping[str, str]) -> dict[str, dict[str, str]]:
+def read_profiles(environ: Mapping[str, str]) -> dict[str, dict[str, str]]:
     """Return the settings of both files by profile name. The credentials file overrides the other."""
     home = Path(environ.get("HOME") or Path.home())
     config = expand_home(environ.get("AWS_CONFIG_FILE") or home / ".aws/config")

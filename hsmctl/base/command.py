@@ -298,6 +298,10 @@ class LiteralAwsCommand(AwsCommand):
         return self
 
 
+class ShellCommand(Advice):
+    """A suggested command of another program, such as ssh. It is printed as it is, and ends its line."""
+
+
 class OptionAdvice(Advice):
     """Advice to add or change a command-line option.
 
@@ -349,6 +353,10 @@ def _is_command(part: str) -> bool:
     return isinstance(part, Command | AwsCommand)
 
 
+def _ends_line(part: str) -> bool:
+    return _is_command(part) or isinstance(part, ShellCommand)
+
+
 def begins_with_aws(text: str) -> bool:
     """Return whether a text begins with a command of the AWS CLI."""
     return isinstance(parts_of(text)[0], AwsCommand)
@@ -380,7 +388,7 @@ def advice_lines(label: str, text: str) -> list[str]:
         return []
     lines = [label]
     has_command = False
-    for is_command, parts in groupby(parts_of(text), key=_is_command):
+    for is_command, parts in groupby(parts_of(text), key=_ends_line):
         piece = join_text("", parts)
         if is_command:
             has_command = True

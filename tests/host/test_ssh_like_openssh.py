@@ -176,7 +176,7 @@ def test_a_proxy_command_that_fails_with_the_profile_is_not_run_as_the_user(sess
     with pytest.raises(Unreachable) as raised:
         way_of_login(session_manager("own us-west-2 keys"), profile="prod", region="eu-central-1")
     assert "put --profile and --region into its ProxyCommand" in raised.value.hint
-    assert "env AWS_PROFILE=prod AWS_REGION=eu-central-1 " in raised.value.hint
+    assert re.search("env (-u [A-Z_]+ )+AWS_PROFILE=prod AWS_REGION=eu-central-1 ", raised.value.hint)
     advised = session_manager("own us-west-2 ", "--profile own --region us-west-2")
     assert way_of_login(advised, profile="prod", region="eu-central-1") is SshHost
 

@@ -23,6 +23,7 @@ from hsmctl.base.settings.hints import add_login
 from hsmctl.base.time_limit import deadline_for_answer, more_time, timed_out
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
+from hsmctl.host.io.expired_sign_in import renewal_hint
 from hsmctl.host.io.framed_shell import LateShell
 from hsmctl.host.io.open_ssh import exec_hint, has_control_master, ssh_without_prompt
 from hsmctl.host.io.open_ssh_hosts import OpenSshNote
@@ -135,7 +136,9 @@ class HostConnections:
                 return self._connect_over_ssh(name, give_up_at, extendable=extendable or give_up_at < deadline)
         except Unreachable as error:
             advises_more_time = isinstance(error, TimedOut | LateShell)
-            if time.monotonic() >= give_up_at and not advises_more_time:
+            if name in self._commands and (renewal := renewal_hint(error.why, shlex.join(self._commands[name]))):
+                error.hint = renewal
+            elif time.monotonic() >= give_up_at and not advises_more_time:
                 error.hint += f"; or {more_time()}"
             raise
 
@@ -149,10 +152,9 @@ class HostConnections:
             return self._log_in(self._context_routes, name, deadline, extendable=extendable)
         except (ProxyFailed, NeedsOpenSsh) as error:
             if self._has_profile and isinstance(error, ProxyFailed):
-                variables = (word for word in self._context_routes.env_command if "=" in word)
                 hint = (
                     "if the host is in another account or region, put --profile and --region into its ProxyCommand; "
-                    f"to see more: env {shlex.join(variables)} {error.hint}"
+                    "to see more: " + error.hint
                 )
                 raise ProxyFailed(error.what, error.why, hint) from error
             if not self._has_profile and self._context_routes.env_command and time.monotonic() < deadline:
@@ -185,13 +187,14 @@ class HostConnections:
                     note.set()
                     return host
             note.clear()
-            raise type(error)(error.what, error.why, exec_hint(name, address, self._ssh_config)) from error
+            hint = exec_hint(name, address, self._ssh_config, routes.ssh_program(address))
+            raise type(error)(error.what, error.why, hint) from error
         except Unreachable:
             if has_control_master(address, self._ssh_config, deadline):
                 return ExecHost(name, open_ssh, deadline)
             raise
         note.clear()
-        ssh_command = shlex.join(("ssh", *destination(address, self._ssh_config)))
+        ssh_command = f"{routes.ssh_program(address)} {shlex.join(destination(address, self._ssh_config))}"
         return SshHost(name, ssh_command, connection, partial(routes.connect, address))
 
 

@@ -18,6 +18,7 @@ from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import IO
 
+from hsmctl.base.command import ShellCommand
 from hsmctl.base.errors import UsageError
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.framed_shell import PYTHON, RELAY, FramedSession, FramedShells, FramedTerminal
@@ -60,7 +61,7 @@ class ExecHost:
         self._command = tuple(command)
         if PurePosixPath(command[-1]).name not in _SHELLS:
             self._command += ("sh",)
-        no_shell_fix = f"this must print ok: echo echo ok | {shlex.join(self._command)}"
+        no_shell_fix = "this must print ok: " + ShellCommand(f"echo echo ok | {shlex.join(self._command)}")
         self._shells = FramedShells(name, self._start_shell, no_shell_fix, terminal_fix="use -i without -t")
         self._has_python = self._shells.has("python3", deadline)
 

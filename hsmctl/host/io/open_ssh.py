@@ -15,6 +15,7 @@ import subprocess
 import time
 from pathlib import Path
 
+from hsmctl.base.command import ShellCommand
 from hsmctl.base.settings.hints import set_client
 from hsmctl.host.io.ssh_config import SshAddress, destination
 
@@ -46,8 +47,8 @@ def has_control_master(address: SshAddress, config: Path | None, deadline: float
     return check.returncode == 0
 
 
-def exec_hint(client: str, address: SshAddress, config: Path | None) -> str:
+def exec_hint(client: str, address: SshAddress, config: Path | None, ssh_program: str) -> str:
     """Return a hint on how to open a control master with `ssh`, and set the client's `exec` to use it."""
     words = ("-S", _CONTROL_PATH, *destination(address, config))
-    advice = f"if ssh can log in, run {shlex.join(('ssh', '-fNM', *words))}, then: "
+    advice = "if ssh can log in, run " + ShellCommand(f"{ssh_program} -fNM {shlex.join(words)}") + ", then: "
     return advice + set_client(client, exec=shlex.join(("ssh", "-T", *words)))

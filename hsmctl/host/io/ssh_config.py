@@ -23,6 +23,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from hsmctl.base.command import ShellCommand
 from hsmctl.base.errors import Denied, Unreachable, UsageError
 from hsmctl.base.extras import system_install_command
 from hsmctl.base.home_paths import expand_home
@@ -158,6 +159,13 @@ class SshSettings:
     """The values of the %-tokens."""
     ssh_arguments: str = field(default="", compare=False)
     """The quoted arguments with which `ssh` gets these settings, for advice."""
+    ssh_program: str = field(default="ssh", compare=False)
+    """How advice starts `ssh`: behind the variables that hsmctl sets for a ProxyCommand, if the route has one."""
+
+    @property
+    def verbose_login(self) -> ShellCommand:
+        """The command that shows how the connection fails."""
+        return ShellCommand(f"{self.ssh_program} -v {self.ssh_arguments}")
 
     def __str__(self) -> str:
         return f"{self.user}@{self.hostname}:{self.port}"

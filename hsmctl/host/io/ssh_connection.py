@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 import os
+import shlex
 import signal
 import socket
 import subprocess
@@ -17,7 +18,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import paramiko
 from paramiko.ssh_exception import IncompatiblePeer
@@ -25,6 +26,7 @@ from paramiko.ssh_exception import IncompatiblePeer
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError, UsageError, reason
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.host.io.expired_sign_in import renewal_hint
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig, SshSettings
 from hsmctl.host.io.ssh_host_key import check_host_key, command_lines, known_lines
 from hsmctl.host.io.ssh_login import NeedsOpenSsh, log_in
@@ -52,6 +54,7 @@ class ProxyCommand:
         Raises:
             OSError: the shell cannot be run.
         """
+        self.command_line = f"{shlex.join(env_command)} {command}"
         self._stderr_file = tempfile.TemporaryFile()  # noqa: SIM115 (close() closes it)
         self.socket, program_end = socket.socketpair()
         with program_end:
@@ -136,6 +139,13 @@ class SshRoutes:
         self._config = config
         self._lock = threading.Lock()
         self._shared: dict[_Route, _SharedConnection] = {}
+        self._behind_proxy: set[SshAddress] = set()
+
+    def ssh_program(self, address: SshAddress) -> str:
+        """Return how advice starts `ssh` for a host that was tried, so that a ProxyCommand gets the same variables."""
+        if address not in self._behind_proxy:
+            return "ssh"
+        return shlex.join((*_without_needless_unsets(self.env_command), "ssh"))
 
     def connect(self, address: SshAddress, deadline: float, *, extendable: bool = False) -> SshConnection:
         """Connect to a host, through its jump hosts. With `extendable`, each ConnectTimeout extends the deadline.
@@ -146,6 +156,9 @@ class SshRoutes:
             UsageError: the configuration is not valid, or a hop is a Windows host.
         """
         route = self._route(address, deadline)
+        if route[0].proxy_command:
+            self._behind_proxy.add(address)
+            route = tuple(replace(hop, ssh_program=self.ssh_program(address)) for hop in route)
         if extendable:
             deadline += sum(hop.connect_timeout or 0.0 for hop in route)
         return self._open(route, deadline)
@@ -250,6 +263,16 @@ class _SharedConnection:
             self._outcome.value.close()
 
 
+def _without_needless_unsets(env_command: Sequence[str]) -> Iterator[str]:
+    """Yield the words of an `env` command, without `-u NAME` for variables that are not set."""
+    words = iter(env_command)
+    for word in words:
+        if word != "-u":
+            yield word
+        elif (name := next(words)) in os.environ:
+            yield from (word, name)
+
+
 def _open_tcp(settings: SshSettings, deadline: float) -> socket.socket:
     """Open the TCP connection to the first hop."""
     seconds = min(settings.connect_timeout or CONNECT_SECONDS, deadline - time.monotonic())
@@ -263,7 +286,9 @@ def _open_through_jump_host(jump_host: SshTransport, settings: SshSettings, dead
     seconds = settings.connect_timeout or CONNECT_SECONDS
     channel = jump_host.open_tcp(settings.hostname, settings.port, min(deadline, time.monotonic() + seconds))
     if isinstance(channel, ConnectionFailure):
-        raise HostDown(f"{settings.alias} cannot be reached through its jump host", channel.detail, _hint(settings))
+        raise HostDown(
+            f"{settings.alias} cannot be reached through its jump host", channel.detail, settings.verbose_login
+        )
     return channel
 
 
@@ -310,10 +335,8 @@ def _convert_connection_errors(settings: SshSettings, proxy: ProxyCommand | None
             raise NeedsOpenSsh(what, reason(error)) from error
         proxy_error = proxy.complaint() if proxy else ""
         why = proxy_error or getattr(error, "strerror", None) or str(error) or type(error).__name__
+        if proxy and (renewal := renewal_hint(why, proxy.command_line)):
+            raise HostDown(what, why, renewal) from error
         if proxy:
-            raise ProxyFailed(what, why, _hint(settings)) from error
-        raise HostDown(what, why, _hint(settings)) from error
-
-
-def _hint(settings: SshSettings) -> str:
-    return f"ssh -v {settings.ssh_arguments}"
+            raise ProxyFailed(what, why, settings.verbose_login) from error
+        raise HostDown(what, why, settings.verbose_login) from error

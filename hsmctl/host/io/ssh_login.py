@@ -156,7 +156,7 @@ def _is_accepted(transport: SshTransport, settings: SshSettings, key: paramiko.P
         raise _refusal(transport, settings, why) from error
     except paramiko.SSHException as error:
         if time.monotonic() >= deadline:
-            fix = f"ssh -v {settings.ssh_arguments}"
+            fix = settings.verbose_login
             raise Unreachable(f"no answer from {settings.alias}", "the login timed out", fix) from error
         if isinstance(error, paramiko.AuthenticationException):
             return False
