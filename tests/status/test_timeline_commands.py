@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import csv
+
 import pytest
 from support.command_run import hsmctl
 from support.status.timeline_world import event, logged
@@ -85,3 +87,16 @@ def test_a_plan_shows_who_else_changed_the_cluster() -> None:
     world = busy()
     ran = hsmctl(world, "hsm", "add", "--dry-run")
     assert "/alice called DeleteHsm 8 min ago (from CloudTrail, which can lag 15 min)" in ran.out
+
+
+def test_dates_have_the_year_if_the_period_leaves_this_one() -> None:
+    assert "  2026-11-23 02:02:00  " in hsmctl(busy(), "timeline", "--since", "365d").out
+
+
+def test_csv_has_a_row_for_each_event_and_warns_of_an_unread_source() -> None:
+    rows = list(csv.DictReader(hsmctl(busy(), "timeline", "--since", "1h", "-o", "csv").out.splitlines()))
+    assert [row["what"] for row in rows] == [*["CN_GENERATE_KEY"] * 39, "DeleteHsm"]
+    world = busy()
+    world.audit.errors[""] = Denied("logs:DescribeLogStreams", "not authorized")
+    ran = hsmctl(world, "timeline", "-o", "csv")
+    assert (ran.code, "audit log" in ran.err) == (ExitCode.PARTIAL, True)

@@ -10,10 +10,12 @@ import click
 from hsmctl.access.commands.quorum import KEY, client_option
 from hsmctl.access.existing_user import ExistingUser
 from hsmctl.access.user import UserAccounts, Users
+from hsmctl.base.csv_text import csv_text
 from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, admin_options
 from hsmctl.cli.change import ChangeOptions, changes, completable, may_break, run_change, saves_settings
+from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, if_missing_option
 from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
@@ -72,7 +74,12 @@ class UserList:
     """What the last sync check of the cluster found, with its age."""
 
 
-@verb("list", "hsmctl --lab user list", "hsmctl -c prod user list cluster-a2b3c4d5e6f --client app1 -o json")
+@verb(
+    "list",
+    "hsmctl --lab user list",
+    "hsmctl -c prod user list cluster-a2b3c4d5e6f --client app1 -o json",
+    formats=(Format.CSV,),
+)
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @client_option
 @time_limited()
@@ -315,10 +322,19 @@ def _list_lines(user_list: UserList, page: Page) -> Iterator[str]:
         yield user_list.sync_check
 
 
+def _csv(user_list: UserList) -> str:
+    rows = (
+        (row.name, row.role, row.locked, row.mfa or "", row.quorum or "", row.coverage, _problem_cell(row))
+        for row in user_list.users
+    )
+    return csv_text([("name", "role", "locked", "mfa", "quorum", "coverage", "problem"), *rows])
+
+
 LIST: View[UserList] = View(
     schema="user.list@1",
     document=UserList,
     lines=_list_lines,
     names=lambda user_list: [row.name for row in user_list.users],
     items=lambda user_list: user_list.users,
+    exports={Format.CSV: _csv},
 )

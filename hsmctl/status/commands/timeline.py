@@ -15,11 +15,13 @@ from functools import partial
 import click
 
 from hsmctl.base.command import Command, OptionValue, advice_lines
+from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import Conflict, Denied, ExitCode, NotFound, UsageError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant, list_names, pluralize, shorten
 from hsmctl.base.time_limit import end_of_limit
+from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -32,6 +34,7 @@ from hsmctl.status.timeline import Timelines
 
 _MAX_NAME = 17
 """Most characters of an id or a caller in the table."""
+_CSV_COLUMNS = "at source weight who address on what says key_label failed grade reference"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,6 +101,7 @@ class TimelineShown:
     "hsmctl --lab timeline",
     "hsmctl -c prod timeline cluster-a2b3c4d5e6f --since 2026-11-28T02:00 --until 2026-11-28T02:20",
     "hsmctl -c prod timeline cluster-a2b3c4d5e6f --since 7d --alarms -o json",
+    formats=(Format.CSV,),
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--since", type=TimeOption(), default="24h", show_default=True, help="Start: a time, or how long ago.")
@@ -135,7 +139,8 @@ def noun(
     seconds = give_up_at - connection.clock.monotonic()
     timeline = connection.use(Timelines).collect(cluster_id, begin, end, seconds, wanted=wanted)
     shown = _build_document(timeline, sessions=sessions, alarms=alarms)
-    return session.show(VIEW, shown, region=connection.aws.plane.region, code=_exit_code(timeline))
+    warnings = tuple(_incomplete_reasons(shown.looked)) if session.out.format is Format.CSV else ()
+    return session.show(VIEW, shown, region=connection.aws.plane.region, code=_exit_code(timeline), warnings=warnings)
 
 
 def _least_important(*, sessions: bool, alarms: bool) -> Importance:
@@ -249,9 +254,10 @@ def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
     one is shown, and it replaces the number of hidden logins.
     """
     yield f"{page.clusters.full(shown.cluster_id)}  {instant(shown.since)} to {instant(shown.until)}"
+    year = "" if shown.since.year == shown.until.year == page.now.year else "%Y-"
     columns: tuple[Column[EventGroup[TimelineEventRow]], ...] = (
         Column(title="", cell=lambda line: Importance(line.first.weight).mark.glyph),
-        Column(title="TIME", cell=lambda line: f"{line.first.at:%m-%d %H:%M:%S}"),
+        Column(title="TIME", cell=lambda line: f"{line.first.at:{year}%m-%d %H:%M:%S}"),
         Column(title="SOURCE", cell=lambda line: line.first.source),
         Column(title="WHO", cell=partial(_caller_cell, wide=page.wide)),
         Column(title="ADDRESS", cell=lambda line: line.first.address or "", wide=True),
@@ -276,23 +282,30 @@ def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
 
 
 def _incomplete_sources(sources: Sequence[SourceReadRow]) -> Iterator[str]:
-    """Yield lines about the sources that were not read completely; those with one reason share a line."""
+    yield from (f"{Mark.UNREADABLE.glyph} UNKNOWN: {reason}" for reason in _incomplete_reasons(sources))
+    for hint in dict.fromkeys(row.hint for row in sources if row.hint and not row.whole):
+        yield from advice_lines("  next: ", hint)
+
+
+def _incomplete_reasons(sources: Sequence[SourceReadRow]) -> Iterator[str]:
+    """Say which sources were not read completely; those with one reason share a sentence."""
     reasons: dict[tuple[str, str], list[str]] = {}
     for row in sources:
         if not row.whole:
             reasons.setdefault((row.source, row.why or ""), []).append(row.name)
     for (source, why), names in reasons.items():
-        yield f"{Mark.UNREADABLE.glyph} UNKNOWN: {source} ({', '.join(names)}): {why}"
-    for hint in dict.fromkeys(row.hint for row in sources if row.hint and not row.whole):
-        yield from advice_lines("  next: ", hint)
+        yield f"{source} ({', '.join(names)}): {why}"
 
 
 def _event_text(line: EventGroup[TimelineEventRow]) -> str:
     if len(line.members) > 1:
         text = f"{len(line.members)} × {line.kind}"
-        if labels := list(dict.fromkeys(event.key_label for event in line.members if event.key_label)):
-            text += f": {list_names(labels)}"
-        return text
+        labels = [event.key_label for event in line.members if event.key_label]
+        if labels:
+            text += f": {list_names(list(dict.fromkeys(labels)))}"
+        if labels and (unlabelled := len(line.members) - len(labels)):
+            text += f", and {unlabelled} without a known label"
+        return f"{text}: FAILED, {line.first.failed}" if line.first.failed else text
     event = line.first
     if event.failed:
         return f"{event.says}: FAILED, {event.failed}"
@@ -315,6 +328,27 @@ def _caller_cell(line: EventGroup[TimelineEventRow], *, wide: bool) -> str:
     return caller
 
 
+def _csv(shown: TimelineShown) -> str:
+    rows = (
+        (
+            row.at.isoformat(),
+            row.source,
+            row.weight,
+            f"probably {row.who}" if row.who_is_inferred else row.who or "",
+            row.address or "",
+            " ".join(row.on),
+            row.what,
+            row.says,
+            row.key_label or "",
+            row.failed or "",
+            row.grade,
+            row.reference or "",
+        )
+        for row in shown.happenings
+    )
+    return csv_text([_CSV_COLUMNS.split(), *rows])
+
+
 def _references(shown: TimelineShown) -> list[str]:
     return [row.reference for row in shown.happenings if row.reference]
 
@@ -325,4 +359,5 @@ VIEW: View[TimelineShown] = View(
     lines=_lines,
     names=_references,
     items=lambda shown: shown.happenings,
+    exports={Format.CSV: _csv},
 )
