@@ -17,12 +17,12 @@ from hsmctl.access.client_checks import ClientChecks
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.aws.errors import names_control_policy
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, Denied
+from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.hints import set_client, set_token_cluster
-from hsmctl.base.text_format import printable
+from hsmctl.base.text_format import pluralize, printable
 from hsmctl.base.time_limit import deadline_for_extras, seconds_left
 from hsmctl.cluster.audit_logs import MEDIUM_LOG, AuditLogs, LogRequest, reading_deadline
 from hsmctl.cluster.backups import Backups
@@ -79,6 +79,7 @@ from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.listing.key_scope import KeyScope
+from hsmctl.token.rules.replica import Replica
 
 _SHARE_FOR_KEYS = 0.9
 """The share of the remaining time for listing keys. The rest is left for judging those that were listed by then."""
@@ -118,8 +119,20 @@ class PostureReport:
     """The users of each cluster whose users were read."""
     key_scopes: Mapping[str, KeyScope] = field(default_factory=dict)
     """Whose keys were checked, for each cluster whose keys were listed."""
+    unseen_keys: tuple[int | None, ...] = ()
+    """For each cluster with keys that the rules did not see, their number; None if that is unknown."""
     waiver_warnings: tuple[str, ...] = ()
     """A warning for each waiver in the configuration that matches no finding."""
+
+    @property
+    def unseen_keys_text(self) -> str:
+        """Return how many keys were not seen, as a clause; empty if all were."""
+        if not self.unseen_keys:
+            return ""
+        counted = sum(filter(None, self.unseen_keys))
+        if not counted:
+            return "an unknown number of keys not seen"
+        return f"{'at least ' if None in self.unseen_keys else ''}{pluralize(counted, 'key')} not seen"
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +153,8 @@ class PostureChecks(Service):
 
     def check(self, options: PostureOptions) -> PostureReport:
         """Return the results of the rules, worst first; raises the errors of `read`."""
-        account_facts, cluster_facts = self.read(options, needed_facts(options.rules))
+        needed = needed_facts(options.rules)
+        account_facts, cluster_facts = self.read(options, needed)
         results = judge_account(account_facts, self.context.waivers, options.rules)
         for facts in cluster_facts:
             results += judge_cluster(facts, self.context.waivers, options.rules)
@@ -164,6 +178,7 @@ class PostureChecks(Service):
                 for facts in cluster_facts
                 if isinstance(facts.keys, Ok) and facts.keys.value.scope
             },
+            unseen_keys=tuple(count for count in map(_unseen_keys, cluster_facts) if count != 0 and "keys" in needed),
         )
 
     def snapshot(self, options: PostureOptions) -> PostureSnapshot:
@@ -201,6 +216,7 @@ class PostureChecks(Service):
                 status=Ok(status),
                 client_hosts=self.connection.host_names(status.cluster, self.connection.clients.names()),
                 listed_hosts=self.use(ExpectedClients).listed_for(status.cluster),
+                has_shared_state=self.connection.bucket is not None,
                 admins_with_key=frozenset(self.connection.context_of(status.cluster).admin_keys),
                 certificates=self._certificate_findings(status, needed),
                 **_facts_for_class(ClusterFacts, {**account_outcomes, **outcomes[status.cluster.cluster_id]}),
@@ -442,17 +458,34 @@ class PostureChecks(Service):
 
     def _check_keys(self, cluster: Cluster, deadline: float) -> LintResult:
         """Check the keys of every crypto user against the rules for keys. A password is never asked for."""
-        replicas = [
-            replica
-            for replica in self.connection.replicas.for_keys(cluster)
-            if replica.cluster_id == cluster.cluster_id
-        ]
-        if not replicas:
-            why = "no token of the context belongs to it"
-            raise Conflict(f"keys of {cluster.cluster_id}", why, set_token_cluster())
+        listings = self.use(AllKeyListings)
         seconds = _SHARE_FOR_KEYS * (deadline - self.clock.monotonic())
-        all_keys = self.use(AllKeyListings).list(replicas, seconds=seconds)
+        replicas: Sequence[Replica] = ()
+        try:
+            replicas = self._own_replicas(cluster)
+            all_keys = listings.list(replicas, seconds=seconds)
+        except (Conflict, UsageError):
+            if (empty := listings.without_login(cluster, seconds=seconds)) is None:
+                raise
+            all_keys = empty
         return self.use(KeyLinter).judge(all_keys, replicas, LintOptions())
+
+    def _own_replicas(self, cluster: Cluster) -> list[Replica]:
+        replicas = self.connection.replicas.for_keys(cluster)
+        if own_replicas := [replica for replica in replicas if replica.cluster_id == cluster.cluster_id]:
+            return own_replicas
+        raise Conflict(f"keys of {cluster.cluster_id}", "no token of the context belongs to it", set_token_cluster())
+
+
+def _unseen_keys(facts: ClusterFacts) -> int | None:
+    """Return how many of a cluster's keys were not listed; None if that is unknown."""
+    if isinstance(facts.keys, Ok):
+        scope = facts.keys.value.scope
+        return 0 if scope is None or scope.complete else scope.unseen_keys or None
+    if not facts.cluster.hsms:
+        return 0
+    counts = facts.status.value.hsm_counts if isinstance(facts.status, Ok) else ()
+    return max((hsm.keys for hsm in counts if hsm.keys is not None), default=None)
 
 
 def _facts_for_class(

@@ -77,6 +77,18 @@ def test_one_changed_byte_is_found_by_hsmctl_and_openssl(here: World, tmp_path: 
         verify_signature(file, f"{file}.sig", f"{file}.pem")
 
 
+def test_a_report_of_an_unknown_signer_is_not_checked_until_the_key_is_given(here: World, tmp_path: Path) -> None:
+    key = tmp_path / "other.pem"
+    subprocess.run(["openssl", "genpkey", "-algorithm", "EC", "-pkeyopt", "group:P-256", "-out", key], check=True)
+    report(here, tmp_path, "report.html", "--sign", str(key))
+    verify = ("posture", "verify", str(tmp_path / "report.html"))
+    recipient = World()
+    ran = hsmctl(recipient, *verify, folder=tmp_path)
+    assert (ran.code, "✓" in ran.out) == (ExitCode.PARTIAL, False)
+    assert hsmctl(recipient, *verify, "-o", "nagios", folder=tmp_path).out.count("UNKNOWN") == 1
+    assert hsmctl(recipient, *verify, "--key", str(tmp_path / "report.html.pem"), folder=tmp_path).code == ExitCode.OK
+
+
 def test_a_pdf_is_made(here: World, tmp_path: Path) -> None:
     report(here, tmp_path, "report.pdf")
     assert (tmp_path / "report.pdf").read_bytes().startswith(b"%PDF-")

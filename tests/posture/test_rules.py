@@ -475,7 +475,7 @@ SHARED = Ok(dict.fromkeys(SUBNETS, SubnetSettings(free_addresses=99, gives_publi
         ("LG-06", alarm(recipients=NOBODY), "failed", "notifies nobody"),
         ("LG-06", alarm(statistic=""), "unknown", "review"),
         ("BK-03", {"copies": Ok(BackupCopies(copies=(), unread={}, denied=("us-east-1",)))}, "not applicable", "deny"),
-        ("BK-07", {"copies": Ok(BackupCopies(copies=(), unread={}, denied=("us-east-1",)))}, "passed", ""),
+        ("BK-07", {"copies": Ok(BackupCopies(copies=(), unread={}, denied=("us-east-1",)))}, "not applicable", "deny"),
         ("NW-05", {"flow_logs": Ok(frozenset()), "subnets": SHARED}, "not applicable", OWNER),
     ],
 )
@@ -561,8 +561,20 @@ def test_a_deleted_copy_is_no_copy():
 
 def test_a_crypto_user_is_not_advised_for_a_silent_client_host():
     silent = report(users=None, values=None, enforcement="", failures={EvidenceLevel.HOST: "app1 is down"})
-    result = repr(results({"policies": Ok(silent)})["CR-05"])
+    result = repr(results({"policies": Ok(silent), "client_hosts": ("app1",)})["CR-05"])
     assert ("help troubleshooting" in result, "add a crypto user" in result) == (True, False)
+
+
+@pytest.mark.parametrize(("hosts", "step"), [((), "add a client host"), (("app1",), "client check")])
+def test_a_rule_about_users_advises_a_client_check_only_if_there_is_a_host(hosts, step):
+    unread_users = {"policies": Ok(report(users=None, values=None)), "client_hosts": hosts}
+    assert step in results(unread_users)["US-01"].observations[0].fix
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_the_rule_about_holds_says_when_it_knows_only_this_machine(is_shared):
+    (finding,) = results({"has_shared_state": is_shared})["AV-07"].observations
+    assert ("on this machine" in finding.says) != is_shared
 
 
 def test_users_behind_a_silent_client_host_have_not_been_removed():

@@ -24,7 +24,8 @@ def test_nothing_has_changed_right_after_a_snapshot(tmp_path: Path) -> None:
     here = World()
     posture(here, tmp_path, "snapshot", "--baseline")
     ran = posture(here, tmp_path, "diff")
-    assert "nothing has changed since 2026-11-23" in ran.out
+    assert "Did not compare keys" in ran.out
+    assert "nothing has changed in the settings since 2026-11-23" in ran.out
 
 
 def test_changes_are_shown_worst_first(tmp_path: Path) -> None:

@@ -6,16 +6,18 @@ import json
 import shlex
 from dataclasses import replace
 from datetime import timedelta
+from types import SimpleNamespace
 
 import jmespath
 import pytest
 from support.command_run import hsmctl
 from support.initialization import certificates
-from support.world import CLUSTER, HSMS, NOW, ZONES, World, hsm, lab_context
+from support.world import CLUSTER, HSMS, NOW, ZONES, World, hsm, lab_context, with_clients
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
+from hsmctl.posture.io.iam import AwsAccountAccess
 from hsmctl.posture.rules.event_pattern import DELETIONS
 from hsmctl.posture.rules.identity import PolicyStatement, Principal, statements_of
 from hsmctl.posture.rules.records import EventWatch, Recipient
@@ -233,3 +235,22 @@ def test_the_same_denial_for_another_session_hides_no_new_network_rule(world, tm
         document["data"].update(objects=[cluster, *objects], unread=[{**rule, "why": why}])
         (tmp_path / name).write_text(json.dumps(document))
     assert hsmctl(world, "posture", "diff", str(tmp_path / "old"), str(tmp_path / "new")).code == ExitCode.NO
+
+
+def test_one_unknown_instance_does_not_hide_the_other_hosts() -> None:
+    instances = [{"InstanceId": "i-1"}, {"InstanceId": "i-2", "State": {"Name": "terminated"}}]
+
+    def describe_instances(**request):
+        assert request == {"Filters": [{"Name": "instance-id", "Values": ["i-1", "i-2", "i-3"]}]}
+        return {"Reservations": [{"Instances": instances}]}
+
+    world = World()
+    ec2 = SimpleNamespace(describe_instances=describe_instances)
+    world.account.host_roles = AwsAccountAccess(with_clients(lambda *_: ec2)).host_roles
+    clients = tuple(ClientEntry(name=f"app{number}", source=f"i-{number}") for number in (1, 2, 3))
+    ran = hsmctl(
+        world, *("posture", "check", "--rule", "IA-07", "-o", "json"), context=replace(lab_context(), clients=clients)
+    )
+    (result,) = ran.document["data"]["rules"]
+    outcomes = {finding["about"]: finding["outcome"] for finding in result["observations"]}
+    assert outcomes == {"i-1": "broken", "i-2": "unknown", "i-3": "unknown"}

@@ -118,8 +118,8 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
 
     Each component of SDK 5 has its own configuration, so each one is checked: addresses, CA, client certificate
     and key, availability check, retry mode, file modes. Then cloudhsm-cli and the PKCS#11 library are started; nobody
-    is logged in. Exit 1 if something is wrong, 6 if a host could not be read. It also says whether hsmctl's key
-    operations are possible on each host.
+    is logged in. Exit 1 if something is wrong, 6 if a host could not be read or there is none. It also says
+    whether hsmctl's key operations are possible on each host.
 
     For the network path to the HSMs use `net explain`.
     """
@@ -445,11 +445,11 @@ def _unreadable_row(name: str, failed: Failed) -> ClientFindingRow:
 
 
 def _exit_code(document: ClientCheck) -> ExitCode:
-    """Return NO for any error; else UNKNOWN if no host could be read, PARTIAL if only some could, or OK."""
+    """Return NO for any error; else UNKNOWN if no host could be read, PARTIAL if only some could or there is none."""
     if any(row.level == FindingLevel.BAD for row in document.findings):
         return ExitCode.NO
     if not document.unreachable:
-        return ExitCode.OK
+        return ExitCode.OK if document.hosts else ExitCode.PARTIAL
     if document.unreachable == document.hosts:
         return ExitCode.UNKNOWN
     return ExitCode.PARTIAL
@@ -458,6 +458,8 @@ def _exit_code(document: ClientCheck) -> ExitCode:
 def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
     """Yield the text of `client check`: the verdict, the findings with their fixes, and closing notes."""
     yield _summary_line(document)
+    if not document.hosts:
+        yield from advice_lines("  next: ", ADD_CLIENT)
     rows = [row for row in document.findings if page.wide or row.level != FindingLevel.OK]
     columns: tuple[Column[ClientFindingRow], ...] = (
         Column(title="", cell=lambda row: FindingLevel(row.level).mark.glyph),
@@ -549,6 +551,8 @@ def _summary_line(document: ClientCheck) -> str:
     if errors or warnings:
         mark = Mark.BAD if errors else Mark.ATTENTION
         return f"{mark.glyph} {pluralize(errors, 'error')}, {pluralize(warnings, 'warning')} on {clients}"
+    if not document.hosts:
+        return f"{Mark.UNREADABLE.glyph} Not checked: {document.cluster_id} has no client host in this context"
     if document.unreachable:
         return f"{Mark.UNREADABLE.glyph} {document.unreachable} of {clients} could not be read"
     if not document.cluster_id:

@@ -18,7 +18,7 @@ LASTING_KINDS = frozenset(
         *("key-generate", "key-generated", "key-import", "key-imported-into-kms"),
         *("key-renamed", "key-disabled", "key-enabled", "key-deleted", "transport-made", "transport-gone"),
         *("integration-applied", "integration-removed", "master-key-seen", "backup-drill", "manifest-signed"),
-        "problem-dismissed",
+        *("problem-dismissed", "report-signed"),
     }
 )
 _RECORDS_IN_A_BLOCK = 200

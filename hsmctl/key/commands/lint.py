@@ -17,7 +17,7 @@ import click
 
 from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Advice, Blank, Command, change_commands, parts_of
-from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
@@ -111,6 +111,8 @@ class RuleRow:
     unjudged: int
     why_not: str | None
     """Why the rule does not apply."""
+    not_checked: bool = False
+    """Whether it does not apply only because the keys that it is about were not listed."""
     note: str | None = None
     """What the rule is about, but did not find or could not look for."""
 
@@ -237,6 +239,7 @@ def _rule_row(result: RuleResult, verdict: LintResult) -> RuleRow:
         findings=result.broken,
         unjudged=result.unjudged,
         why_not=result.beyond or None,
+        not_checked=result.is_unchecked,
         note=result.note or None,
     )
 
@@ -272,8 +275,11 @@ def _lint_lines(document: KeyLint, page: Page, *, names_rules: bool = False) -> 
         yield f"{Mark.REPORTED.glyph} passed: {', '.join(passed)}"
     elif passed:
         yield f"{Mark.REPORTED.glyph} {pluralize(len(passed), 'rule')} passed"
+    if unchecked := [rule for rule in document.rules if rule.not_checked]:
+        says = f"{', '.join(rule.rule for rule in unchecked)} not checked: {unchecked[0].why_not}"
+        yield from wrap_words(Mark.UNPROVEN.glyph, says.split(), page.width, 2)
     for rule in document.rules:
-        if rule.why_not:
+        if rule.why_not and not rule.not_checked:
             yield from wrap_words("–", f"{rule.rule} does not apply: {rule.why_not}".split(), page.width, 2)
         elif rule.note and explains and rule.outcome == "kept":
             yield from wrap_words("–", f"{rule.rule}: {rule.note}".split(), page.width, 2)
@@ -357,7 +363,7 @@ def _fix_for_any_key(row: LintRow) -> str:
 def _summary_mark(document: KeyLint) -> Mark:
     if document.findings:
         return RuleSeverity(document.findings[0].severity).mark  # the most severe is first
-    if document.unjudged:
+    if document.unjudged or any(rule.not_checked for rule in document.rules):
         return Mark.UNPROVEN
     return Mark.REPORTED
 
@@ -379,7 +385,10 @@ def _summary(document: KeyLint) -> str:
         summary += f"; waived: {waived}"
     users = document.key_scope.listed_by if document.key_scope else [document.user]
     objects = count_of_total(document.keys, document.total, "object")
-    summary += f". Checked {objects} as {user_names(users)} on {document.replica}"
+    summary += f". Checked {objects} as {user_names(users)}" if users else ". Checked no keys"
+    summary += f" on {document.replica}"
+    if unchecked := sum(rule.not_checked for rule in document.rules):
+        summary += f"; {pluralize(unchecked, 'rule')} not checked"
     if incomplete := ", ".join(dict.fromkeys(row.rule for row in document.unjudged)):
         summary += f"; incomplete: {incomplete}"
     return summary
@@ -494,10 +503,11 @@ def lint_keys(
         replicas = choice.replicas()
         with asking(Asking.CHECK):
             listing = session.connection.use(AllKeyListings).list(replicas, seconds=choice.seconds)
-    except (Conflict, Unreachable):
-        _end_if_parked(session, choice)
-        raise
-    choice.note_answer(listing.replica)
+    except (Conflict, Unreachable, UsageError) as error:
+        replicas = ()
+        listing = _listing_of_nothing(session, choice, error)
+    else:
+        choice.note_answer(listing.replica)
     with interrupt_after(choice.seconds):
         verdict = session.connection.use(KeyLinter).judge(listing, replicas, lint_options)
     context = session.connection.context
@@ -514,17 +524,25 @@ def lint_keys(
     )
 
 
-def _end_if_parked(session: Session, choice: TokenChoice) -> None:
-    """After a failed listing, exit with code 0 if the cluster is parked, that is, has no HSMs on purpose.
+def _listing_of_nothing(session: Session, choice: TokenChoice, error: HsmctlError) -> AllKeys:
+    """After a failed listing, return an empty one if no crypto user's keys are required; else raise its error.
+
+    If the cluster is parked, that is, has no HSMs on purpose, exit with code 0.
 
     The listing may not have been about a cluster at all: if --on named a token (`choice.name`), or if the settings have
-    tokens and no cluster was named. Then, and if the cluster is not parked, this returns and the caller raises its
-    error.
+    tokens and no cluster was named.
     """
-    if choice.name or (session.connection.context.tokens and not choice.cluster):
-        return
+    connection = session.connection
+    if choice.name or (connection.context.tokens and not choice.cluster):
+        raise error
     with suppress(HsmctlError):  # the listing's own error is then more useful
-        session.areas.end_if_parked(session, session.connection.account.cluster_or_only(choice.cluster))
+        cluster = connection.account.cluster_or_only(choice.cluster)
+        if not isinstance(error, UsageError):
+            session.areas.end_if_parked(session, cluster)
+        may_do_without = not (choice.user or isinstance(error, Unreachable))
+        if may_do_without and (empty := connection.use(AllKeyListings).without_login(cluster, seconds=choice.seconds)):
+            return empty
+    raise error
 
 
 def _exit_code(verdict: LintResult) -> ExitCode:

@@ -14,7 +14,7 @@ from functools import partial
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.asking import Asking, is_asking
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Unreachable, UsageError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.settings.tokens import has_only_tokens
@@ -55,6 +55,22 @@ class AllKeyListings(Service):
         """
         with self.use(Keys).share_cli_process(replicas):
             return self._list(replicas, seconds=seconds)
+
+    def without_login(self, cluster: Cluster, *, seconds: float) -> AllKeys | None:
+        """Return an empty listing if the settings do without the keys of every crypto user; else None."""
+        if not self.connection.host_names(cluster):
+            return None
+        deadline = self.clock.monotonic() + seconds
+        read_users = partial(self.use(KeyListings).list, cluster, deadline=deadline, only=())
+        try:
+            reported = run_within(read_users, "the client host", clock=self.clock, deadline=deadline)
+        except (Conflict, Denied, Unreachable):
+            return None
+        if not reported.needs_no_login:
+            return None
+        inventory = Inventory(keys=(), taken_at=self.clock.now(), user="")
+        replica = Replica.implied(cluster.cluster_id)
+        return AllKeys(replica=replica, inventory=inventory, scope=reported.scope, reports=reports_of(()))
 
     def _list(self, replicas: Sequence[Replica], *, seconds: float) -> AllKeys:
         """List the keys through PKCS#11, and add what cloudhsm-cli reports if they belong to a cluster.

@@ -1,7 +1,7 @@
 """Runs the rules of `key lint` on a list of keys, and collects the results.
 
 A key is *unjudged* if data for a rule is missing. A *gap* means that some keys could not be listed at all. A rule with
-unjudged keys or a gap never counts as passed.
+unjudged keys or a gap never counts as passed. Nor does one that had no key to examine while others were unseen.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from functools import partial
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.text_format import list_names
 from hsmctl.base.waiver import Waiver
-from hsmctl.key.rules.attribute_checks import RULE_CHECKS, RuleCheck, ca_origin_check, label_check
+from hsmctl.key.rules.attribute_checks import RULE_CHECKS, SECRET_CLASSES, RuleCheck, ca_origin_check, label_check
 from hsmctl.key.rules.ca_keys import find_ca_keys
 from hsmctl.key.rules.key_age import KeyOrigins, Period, age_check
 from hsmctl.key.rules.lint_rules import RULES, Broken, Doubt, Rule, Violation
@@ -91,6 +91,8 @@ class RuleResult:
     """Which keys were not listed; if set, the rule cannot pass."""
     beyond: str = ""
     """Why the rule does not apply here."""
+    is_unchecked: bool = False
+    """Whether that is because only keys that the operator has left out could concern it."""
     note: str = ""
     """What the rule is about, but did not find or could not look for."""
 
@@ -131,6 +133,11 @@ def judge(keys: Sequence[Key], options: LintOptions, records: KeyRecords) -> Lin
     """
     if not isinstance(records.reports, Doubt):
         keys = [with_reported_attributes(key, records.reports) for key in keys]
+    has_secret_keys = any(key.identity.object_class in SECRET_CLASSES for key in keys)
+    scope = records.scope
+    if scope and not (scope.is_enough or has_secret_keys or records.gap):  # the operator chose a user without keys
+        why = f"The chosen user has no private or secret key. {scope.uncovered_sentence()}"
+        records = replace(records, gap=Doubt(why, Command("key lint", cluster=SAME_CLUSTER)))
     ca_keys = find_ca_keys(keys)
     checks = {
         rule: check
@@ -149,12 +156,18 @@ def judge(keys: Sequence[Key], options: LintOptions, records: KeyRecords) -> Lin
     beyond = dict(records.beyond)
     if not (ca_keys or records.gap):
         beyond["KY-02"] = notes["KY-02"]
+    unchecked = set()
+    if scope and not (scope.complete or records.gap):
+        unchecked = {rule for rule in checks if not key_counts[rule] and not (rule == "KY-02" and has_secret_keys)}
+        owners = list_names(scope.unlisted_users) or "other crypto users"
+        beyond |= dict.fromkeys(unchecked, f"no key to check was seen, and the keys of {owners} were not listed")
     rules = (
         RuleResult(
             rule=RULES[rule],
             keys=key_counts.get(rule, 0),
             gap=None if rule in records.beyond else records.gap,
             beyond=beyond.get(rule, ""),
+            is_unchecked=rule in unchecked,
             note="" if rule in beyond else notes.get(rule, ""),
         )
         for rule in RULES
@@ -176,7 +189,8 @@ def _nothing_to_judge(keys: Sequence[Key], ca_keys: frozenset[Key], records: Key
     for rule, attribute in (("KY-03", "extractable"), ("KY-04", "trusted")):
         judged = (key for key in keys if key.identity.object_class in RULE_CHECKS[rule].classes)
         if not any(attribute in key.attributes or attribute in key.unknown for key in judged):
-            notes[rule] = f"no key is {attribute}"
+            is_whole = records.scope is None or records.scope.complete
+            notes[rule] = f"no key is {attribute}" if is_whole else f"no listed key is {attribute}"
     return notes
 
 

@@ -29,7 +29,7 @@ from hsmctl.posture.commands.check_document import PostureObservationRow, Postur
 from hsmctl.posture.commands.ocsf import ocsf
 from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
 from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult
-from hsmctl.posture.rules.observation import PostureFinding, PostureOutcome
+from hsmctl.posture.rules.observation import NOT_CHECKED, PostureFinding, PostureOutcome
 
 _MAX_LISTED_FINDINGS = 10
 """The most findings that are listed for one rule; `-o wide` lists all."""
@@ -48,7 +48,7 @@ def document(report: PostureReport) -> PostureShown:
     rows = tuple(map(_rule_row, report.results))
     counts = {str(outcome): sum(row.outcome == outcome for row in rows) for outcome in PostureOutcome}
     return PostureShown(
-        says=_summary(rows, counts),
+        says="; ".join(filter(None, (_summary(rows, counts), report.unseen_keys_text))),
         exit=_exit_code(rows, counts),
         account=report.account,
         region=report.region,
@@ -77,6 +77,8 @@ def _summary(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> str:
         for outcome in ("unknown", "waived", "kept")
         if counts[outcome]
     ]
+    if unchecked := sum(row.not_checked for row in rows):
+        totals.append(f"{unchecked} {NOT_CHECKED}")
     return ", ".join(totals) or "no rule applies"
 
 
@@ -89,6 +91,7 @@ def _rule_row(result: PostureResult) -> PostureRuleRow:
         says=rule.says,
         scope=result.scope,
         outcome=result.outcome,
+        not_checked=result.is_unchecked,
         why=rule.why,
         basis=rule.basis,
         observations=tuple(map(_finding_row, result.observations)),
@@ -171,6 +174,8 @@ def _heading_lines(shown: PostureShown, page: Page) -> Iterator[str]:
     for a cluster of which some keys may not have been listed (`scope.complete` is false).
     """
     worst = shown.rules[0] if shown.rules else None
+    if worst and worst.outcome == PostureOutcome.KEPT:
+        worst = next((row for row in shown.rules if row.not_checked), worst)
     yield from wrap_words(_mark(worst).glyph if worst else "–", shown.says.split(), page.width, 2)
     yield f"  account {shown.account}, {shown.region}: {_cluster_names(shown) or 'no cluster'}"
     for cluster_id, scope in shown.key_scopes.items():
@@ -188,13 +193,17 @@ def _explained_lines(shown: PostureShown, page: Page) -> Iterator[str]:
         yield ""
         yield from _rule_lines(row, shown, page)
     yield ""
-    for outcome in (PostureOutcome.WAIVED, PostureOutcome.KEPT, PostureOutcome.NOT_APPLICABLE):
-        rows = [row for row in shown.rules if row.outcome == outcome]
+    rows_by_word: dict[str, list[PostureRuleRow]] = {}
+    for row in shown.rules:
+        if row not in open_rows:
+            word = NOT_CHECKED if row.not_checked else PostureOutcome(row.outcome).word
+            rows_by_word.setdefault(word, []).append(row)
+    for word, rows in rows_by_word.items():
         if page.wide:
-            yield from (f"{_mark(row).glyph} {row.rule} {outcome.word}: {_evidence(row)}" for row in rows)
-        elif rows:
+            yield from (f"{_mark(row).glyph} {row.rule} {word}: {_evidence(row)}" for row in rows)
+        else:
             names = dict.fromkeys(row.rule for row in rows)
-            yield from wrap_words(_mark(rows[0]).glyph, f"{outcome.word}: {', '.join(names)}".split(), page.width, 2)
+            yield from wrap_words(_mark(rows[0]).glyph, f"{word}: {', '.join(names)}".split(), page.width, 2)
 
 
 def _cluster_names(shown: PostureShown) -> str:

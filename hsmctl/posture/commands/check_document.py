@@ -48,6 +48,8 @@ class PostureRuleRow:
     """The cluster's or the account's id."""
     outcome: str
     """The most urgent outcome among the findings."""
+    not_checked: bool = False
+    """Whether it is not-applicable only because the keys that it is about were not listed."""
     why: str
     """What can happen if the rule is broken."""
     basis: str

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import click
 
-from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.command import Blank, Command
+from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import PUBLIC_KEY, SIGNATURE, STANDARD_OUTPUT, FileKind, check_outputs, write_output
 from hsmctl.base.scale import NagiosState
@@ -28,6 +29,7 @@ from hsmctl.posture.io.pdf import pdf
 from hsmctl.posture.posture import PostureOptions
 
 _FORMATS = (".html", ".pdf")
+_SIGNING_RECORD = "report-signed"
 _MOST_BYTES = 256 * 1024 * 1024
 _HTML_REPORT_START = rb"<!DOCTYPE html>.{0,500}<title>CloudHSM security posture"
 """Matches the beginning of an earlier HTML report. A new report may replace only a file that matches this or `_PDF`."""
@@ -61,6 +63,8 @@ class PostureReportVerified:
     """The fingerprint of the key that was used."""
     key_came_along: bool
     """Whether the key came with the report, so that its fingerprint must be compared with the signer's."""
+    key_is_known: bool = True
+    """Whether the key was given with --key, or the journal has recorded it. If not, anybody may have signed."""
 
 
 def _take_format_or_file(ctx: click.Context, _: click.Parameter, value: str | None) -> None:
@@ -125,7 +129,8 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
     if signature:
         write_output(_companion_file(file, ".sig"), SIGNATURE, signature.signature)
         write_output(_companion_file(file, ".pem"), PUBLIC_KEY, signature.public_key.encode())
-    return session.show(WRITTEN, written, region=results.region, code=answer.exit)
+    warnings = _record_signer(session, signature.fingerprint) if signature else ()
+    return session.show(WRITTEN, written, region=results.region, code=answer.exit, warnings=warnings)
 
 
 @verb(
@@ -141,6 +146,9 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
 def verify(session: Session, file: Path, key: Path | None, signature: Path | None) -> int:
     """Check that a report has not been changed since it was signed. Exit code 1: it has.
 
+    Exit code 6: the key is not given with --key, and the journal has not recorded it. Whoever changes a report can
+    sign it again with another key.
+
     The same with OpenSSL: openssl dgst -sha256 -verify report.html.pem -signature report.html.sig report.html
     """
     from hsmctl.posture.io.detached_signature import is_signed_by, key_fingerprint
@@ -148,10 +156,34 @@ def verify(session: Session, file: Path, key: Path | None, signature: Path | Non
     key_file = key or _companion_file(file, ".pem")
     public_key = decode_text(_read_file(key_file), str(key_file))
     valid = is_signed_by(public_key, _read_file(signature or _companion_file(file, ".sig")), _read_file(file))
+    fingerprint = key_fingerprint(public_key)
     shown = PostureReportVerified(
-        file=str(file), valid=valid, key_sha256=key_fingerprint(public_key), key_came_along=key is None
+        file=str(file),
+        valid=valid,
+        key_sha256=fingerprint,
+        key_came_along=key is None,
+        key_is_known=key is not None or _is_recorded_signer(session, fingerprint),
     )
-    return session.show_local(VERIFIED, shown, code=ExitCode.OK if valid else ExitCode.NO)
+    code = ExitCode.OK if shown.key_is_known else ExitCode.PARTIAL
+    return session.show_local(VERIFIED, shown, code=code if valid else ExitCode.NO)
+
+
+def _record_signer(session: Session, fingerprint: str) -> tuple[str, ...]:
+    """Write the signing key to the journal, and return a warning if that fails, as for an auditor who may only read."""
+    try:
+        session.connection.journal.append(_SIGNING_RECORD, {"what": "report signed", "signer": fingerprint})
+    except HsmctlError as error:
+        return (f"the journal has not recorded the signing key, so verifying the report needs --key: {error}",)
+    return ()
+
+
+def _is_recorded_signer(session: Session, fingerprint: str) -> bool:
+    """Return whether the journal says that this key has signed a report; False if it cannot be read."""
+    try:
+        records = session.state_connection.journal.summary().records_of(_SIGNING_RECORD)
+    except HsmctlError:
+        return False
+    return any(record.get("signer") == fingerprint for record in records)
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,20 +232,24 @@ def _written_lines(shown: PostureReportWritten, _: Page) -> Iterator[str]:
 
 
 def _verdict(shown: PostureReportVerified) -> str:
+    if shown.valid and not shown.key_is_known:
+        return f"the signer of {shown.file} was not checked: it only matches the key that came with it"
     if shown.valid:
         return f"{shown.file} has a valid signature"
     return f"{shown.file} has an invalid signature: it was modified, or signed with a different key"
 
 
 def _verified_lines(shown: PostureReportVerified, _: Page) -> Iterator[str]:
-    yield f"{(Mark.PROVED if shown.valid else Mark.BAD).glyph} {_verdict(shown)}"
-    if shown.key_came_along:
-        yield f"  the key came with the report, so confirm its SHA-256 with the signer: {shown.key_sha256}"
+    mark = Mark.PROVED if shown.key_is_known else Mark.UNREADABLE
+    yield f"{(mark if shown.valid else Mark.BAD).glyph} {_verdict(shown)}"
+    if shown.valid and not shown.key_is_known:
+        yield f"  Get the key from the signer, or confirm its SHA-256 with the signer: {shown.key_sha256}"
+        yield "  next: " + Command("posture verify", shown.file, cluster=None, options={"--key": Blank("FILE")})
 
 
 def _verified_check(shown: PostureReportVerified) -> MonitoringResult:
-    level = NagiosState.OK if shown.valid else NagiosState.CRITICAL
-    return MonitoringResult(level=level, says=_verdict(shown), figures={})
+    level = NagiosState.OK if shown.key_is_known else NagiosState.UNKNOWN
+    return MonitoringResult(level=level if shown.valid else NagiosState.CRITICAL, says=_verdict(shown), figures={})
 
 
 WRITTEN: View[PostureReportWritten] = View(
@@ -223,6 +259,6 @@ VERIFIED: View[PostureReportVerified] = View(
     schema="posture.verify@1",
     document=PostureReportVerified,
     lines=_verified_lines,
-    names=lambda shown: [shown.file] if shown.valid else [],
+    names=lambda shown: [shown.file] if shown.valid and shown.key_is_known else [],
     check=_verified_check,
 )

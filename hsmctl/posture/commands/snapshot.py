@@ -63,6 +63,8 @@ class PostureDiff:
     """What both snapshots have read without a gap."""
     left_out: tuple[str, ...] = ()
     """A sentence for each part that only one snapshot covers, such as the security group of an added client."""
+    never_compared: tuple[str, ...] = ("keys", "stored certificates", "routes")
+    """What no snapshot records."""
 
 
 @verb(
@@ -189,7 +191,7 @@ def _snapshot_lines(shown: PostureSnapshot, page: Page) -> Iterator[str]:
 
 
 def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
-    what = pluralize(len(shown.changes), "change") if shown.changes else "nothing has changed"
+    what = pluralize(len(shown.changes), "change") if shown.changes else "nothing has changed in the settings"
     mark = Mark.UNREADABLE if shown.not_compared else Mark.REPORTED
     if shown.changes:
         mark = shown.changes[0].severity.mark
@@ -207,6 +209,7 @@ def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
         yield from table(columns, shown.changes, wide=page.wide, width=page.width)
     if shown.compared and (page.wide or not shown.changes):
         yield f"  Compared {', '.join(shown.compared)}."
+    yield f"  Did not compare {', '.join(shown.never_compared)}."
     yield from (f"  {sentence}." for sentence in shown.left_out)
     for says in shown.not_compared:
         yield f"{Mark.UNREADABLE.glyph} not compared: {says}"
@@ -226,6 +229,7 @@ def _diff_check(shown: PostureDiff) -> MonitoringResult:
     says = "; ".join(f"{change.kind} {change.name} {change.word}" for change in shown.changes[:5])
     if not says:
         says = f"nothing has changed in {', '.join(shown.compared) or 'what could be read'}"
+        says += f"; did not compare {', '.join(shown.never_compared)}"
     cases = [
         Case(
             labels={"kind": change.kind, "name": change.name, "scope": change.scope},

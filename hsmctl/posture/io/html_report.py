@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from importlib import resources
 from textwrap import shorten
@@ -18,7 +19,7 @@ from hsmctl.posture.io.html_elements import Child, page, tag
 from hsmctl.posture.io.report_drawings import SYMBOLS, chapter_bars, draw_zones, outcome_counts
 from hsmctl.posture.posture import PostureReport
 from hsmctl.posture.rules.judge import PostureResult
-from hsmctl.posture.rules.observation import PostureFinding, PostureOutcome
+from hsmctl.posture.rules.observation import NOT_CHECKED, PostureFinding, PostureOutcome
 from hsmctl.posture.rules.rule import RuleGroup
 
 _RULES_IN_SUMMARY = 8
@@ -83,12 +84,10 @@ def _summary_chapter(report: PostureReport) -> Iterator[Child]:
     }
     broken = by_outcome[PostureOutcome.BROKEN]
     yield tag("h2", "Summary")
-    verdict = _verdict(broken, len(by_outcome[PostureOutcome.KEPT]), len(by_outcome[PostureOutcome.UNKNOWN]))
-    yield tag("p", verdict, class_="lead")
-    totals = [
-        f"{SYMBOLS[outcome]} {outcome.word}: {len(results)}" for outcome, results in by_outcome.items() if results
-    ]
-    yield tag("p", " · ".join(totals))
+    unknown_count = sum(result.outcome is PostureOutcome.UNKNOWN or result.is_unchecked for result in report.results)
+    yield tag("p", _verdict(broken, len(by_outcome[PostureOutcome.KEPT]), unknown_count), class_="lead")
+    totals = [f"{text}: {count}" for text, count in Counter(map(_outcome_text, report.results)).items()]
+    yield tag("p", " · ".join(filter(None, (*totals, report.unseen_keys_text))))
     yield chapter_bars(outcome_counts([(result.rule.group.heading, result.outcome) for result in report.results]))
     if broken:
         yield tag("h3", "The most severe findings")
@@ -100,6 +99,10 @@ def _summary_chapter(report: PostureReport) -> Iterator[Child]:
         yield tag("table", head, *rows)
     if more := broken[_RULES_IN_SUMMARY:]:
         yield tag("p", f"{and_more(len(more))}, in the chapters below", class_="muted")
+
+
+def _outcome_text(result: PostureResult) -> str:
+    return f"{SYMBOLS[result.outcome]} {NOT_CHECKED if result.is_unchecked else result.outcome.word}"
 
 
 def _verdict(broken: Sequence[PostureResult], passed_count: int, unknown_count: int) -> str:
@@ -150,7 +153,7 @@ def _rule_section(result: PostureResult, report: PostureReport) -> Element:
     """Return the section for one result: the requirement, its outcome, the findings, the fixes and the source."""
     rule = result.rule
     outcome = result.outcome
-    outcome_text = f"{SYMBOLS[outcome]} {outcome.word}" + (f", {result.severity}" if outcome in _OPEN_OUTCOMES else "")
+    outcome_text = _outcome_text(result) + (f", {result.severity}" if outcome in _OPEN_OUTCOMES else "")
     names_cluster = len(report.clusters) > 1 and result.scope != report.account
     steps = dict.fromkeys(
         finding.fix for finding in result.observations if finding.fix and finding.outcome in _OPEN_OUTCOMES
@@ -194,7 +197,7 @@ def _closing_chapters(report: PostureReport) -> Iterator[Child]:
         (result, finding)
         for result in report.results
         for finding in result.observations
-        if finding.outcome is PostureOutcome.UNKNOWN
+        if finding.outcome is PostureOutcome.UNKNOWN or finding.is_unchecked
     ]
     if unchecked:
         yield tag("h2", "What could not be checked")

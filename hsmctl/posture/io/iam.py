@@ -79,13 +79,18 @@ class AwsAccountAccess(Service):
         return tuple(_parse_principals(details))
 
     def host_roles(self, instance_ids: Sequence[str]) -> Mapping[str, str]:
-        """Return the ARN of each instance's profile by the instance's id; it is empty if there is no profile."""
+        """Return the ARN of each instance's profile by the instance's id; it is empty if there is no profile.
+
+        An instance that is terminated or unknown is left out. Without a filter, EC2 would refuse the whole request.
+        """
         if not instance_ids:
             return {}
         with aws_errors("ec2:DescribeInstances"):
-            instance_pages = pages(self.aws.client("ec2").describe_instances, InstanceIds=list(instance_ids))
+            filters = [{"Name": "instance-id", "Values": list(instance_ids)}]
+            instance_pages = pages(self.aws.client("ec2").describe_instances, Filters=filters)
             rows = [row for page in instance_pages for group in page["Reservations"] for row in group["Instances"]]
-        return {row["InstanceId"]: row.get("IamInstanceProfile", {}).get("Arn", "") for row in rows}
+        present = (row for row in rows if row.get("State", {}).get("Name") not in ("shutting-down", "terminated"))
+        return {row["InstanceId"]: row.get("IamInstanceProfile", {}).get("Arn", "") for row in present}
 
     @cached_property
     def _iam(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs

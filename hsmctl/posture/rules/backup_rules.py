@@ -215,6 +215,8 @@ def check_old_copies(elsewhere: BackupCopies, facts: ClusterFacts) -> Iterator[P
         yield broken(f"{copy.backup_id} in {_region_of(copy)} is from {copy.created:%Y-%m-%d}", copy.backup_id, fix)
     if elsewhere.unread:
         yield _unread_regions_finding(elsewhere)
+    elif elsewhere.denied and not elsewhere.regions:
+        yield not_applicable("the organization's service control policies deny all other regions")
     elif not old:
         yield kept(
             f"{pluralize(len(cluster_copies), 'backup')} in other regions, "

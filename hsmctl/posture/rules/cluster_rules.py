@@ -15,8 +15,9 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
 from hsmctl.base.errors import OtherCa
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel, RuleSeverity
-from hsmctl.base.settings.hints import SET_CUSTOMER_CA, add_waiver
+from hsmctl.base.settings.hints import ADD_CLIENT, INSTANCE, SET_CUSTOMER_CA, add_waiver, set_client
 from hsmctl.base.settings.repairs import customer_ca_hint
+from hsmctl.base.text_format import list_names
 from hsmctl.cluster.rules.intended_size import REDUNDANT_MINIMUM
 from hsmctl.host.rules.client_check import ClientAspect, ClientFinding
 from hsmctl.host.rules.user import UserDefect
@@ -251,11 +252,13 @@ def check_key_stores(status: ClusterStatus, _: ClusterFacts) -> Iterator[Posture
     basis="NIST SP 800-53 SC-7, CP-8",
     needs="status",
 )
-def check_reachability(status: ClusterStatus, _: ClusterFacts) -> Iterator[PostureFinding]:
+def check_reachability(status: ClusterStatus, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the network lets each registered client reach every HSM (AV-06)."""
-    return findings_from_status(
-        status, StatusTopic.REACH, default=not_applicable("no client of the context has a source in AWS")
-    )
+    default = not_applicable("no client of the context has a source in AWS")
+    if status.facts and facts.cluster.active_hsms and (names := status.facts.sourceless_clients):
+        says = f"the path from {list_names(names)} was not checked, because no source is set"
+        default = unknown(says, fix=set_client(names[0], source=INSTANCE))
+    return findings_from_status(status, StatusTopic.REACH, default=default)
 
 
 @cluster_rule(
@@ -267,11 +270,10 @@ def check_reachability(status: ClusterStatus, _: ClusterFacts) -> Iterator[Postu
     basis="NIST SP 800-53 CM-3",
     needs="status",
 )
-def check_open_operations(status: ClusterStatus, _: ClusterFacts) -> Iterator[PostureFinding]:
+def check_open_operations(status: ClusterStatus, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that no change is unfinished, and that no hold blocks deletions (AV-07)."""
-    return findings_from_status(
-        status, StatusTopic.OPERATION, StatusTopic.HOLD, default=kept("no open operations or holds")
-    )
+    says = "no open operations or holds" + ("" if facts.has_shared_state else " on this machine")
+    return findings_from_status(status, StatusTopic.OPERATION, StatusTopic.HOLD, default=kept(says))
 
 
 @cluster_rule(
@@ -314,8 +316,10 @@ def check_client_hosts(
     hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], facts: ClusterFacts
 ) -> Iterator[PostureFinding]:
     """Check that each client host passes `client check` (AV-09)."""
-    if not hosts:
-        yield not_applicable("the context has no client host")
+    if not hosts and facts.is_parked:
+        yield not_applicable("the cluster is parked")
+    elif not hosts:
+        yield unknown("no client host was checked, because the cluster has none in the context", fix=ADD_CLIENT)
     for host, outcome in sorted(hosts.items()):
         if isinstance(outcome, Failed):
             yield unknown(str(outcome.error), host, outcome.error.hint)

@@ -103,6 +103,8 @@ class ClusterFacts:
     """The names of the cluster's client hosts that hsmctl can log in to."""
     listed_hosts: tuple[str, ...] = ()
     """The hosts that the cluster's own table in the settings lists."""
+    has_shared_state: bool = False
+    """Whether the journal and the holds are a team's, and not only this machine's."""
     admins_with_key: frozenset[str] = frozenset()
     """The admins whose MFA key is named in the configuration."""
     certificates: Sequence[Problem] | None = None

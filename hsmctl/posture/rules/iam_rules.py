@@ -15,6 +15,7 @@ from functools import partial
 from hsmctl.base.command import AwsCommand, Command, begins_with_aws
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import RuleSeverity
+from hsmctl.base.settings.hints import INSTANCE, set_client
 from hsmctl.base.text_format import pluralize, shell_word
 from hsmctl.posture.rules.facts import AccountFacts
 from hsmctl.posture.rules.iam_access import ANY, YES, Evaluator, Resource, tag_keys
@@ -194,9 +195,17 @@ def check_secret_rights(principals: Sequence[Principal], facts: AccountFacts) ->
 )
 def check_host_roles(profiles: Mapping[str, str], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that each client host on EC2 has an instance profile with a role (IA-07)."""
-    if not profiles:
+    if not (profiles or facts.hosts):
         return iter((not_applicable("no client host of the context is an EC2 instance"),))
-    findings = []
+    findings = [
+        unknown(
+            f"client host {name}: EC2 has no instance {instance} in {facts.region}",
+            instance,
+            "if it was replaced: " + set_client(name, source=INSTANCE),
+        )
+        for instance, name in facts.hosts.items()
+        if instance not in profiles
+    ]
     for instance, profile in profiles.items():
         host = f"client host {facts.hosts.get(instance, instance)}"
         if not profile:

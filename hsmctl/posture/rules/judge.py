@@ -71,6 +71,11 @@ class PostureResult:
         return self.observations[0].outcome
 
     @property
+    def is_unchecked(self) -> bool:
+        """Return whether the rule does not apply only because the operator has left out what it is about."""
+        return self.observations[0].is_unchecked
+
+    @property
     def severity(self) -> RuleSeverity:
         """Return the rule's severity, but at most medium if all findings that decide the outcome are mild."""
         is_mild = all(finding.mild for finding in self.observations if finding.outcome is self.outcome)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
@@ -32,7 +33,7 @@ def _key_findings(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[P
     """
     result = next(rule_result for rule_result in lint.rules if rule_result.rule.rule_id == rule_id)
     if result.beyond:
-        yield not_applicable(result.beyond)
+        yield replace(not_applicable(result.beyond), is_unchecked=result.is_unchecked)
         return
     scope = lint.scope
     has_several_users = scope is not None and len(scope.listed_by) > 1

@@ -17,6 +17,9 @@ from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.marks import Mark
 from hsmctl.base.waiver import Waiver, longest_waiver
 
+NOT_CHECKED = "not checked"
+"""What people read instead of "not applicable" for a finding that `is_unchecked`."""
+
 
 class PostureOutcome(StrEnum):
     """The result of a finding or of a whole rule. The members are in order of urgency."""
@@ -63,6 +66,8 @@ class PostureFinding:
     """The time of the data, if they were not read just now."""
     mild: bool = False
     """Whether the finding is less severe than its rule, such as a certificate that expires soon but is still valid."""
+    is_unchecked: bool = False
+    """Whether the rule does not apply only because the operator has left out what it is about."""
     waiver: str = ""
     """The reason and the end date of the waiver that accepts the finding; empty if there is none."""
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from hsmctl.base.command import ADMIN_VERBS, SAME_CLUSTER, Blank, Command, join_text
 from hsmctl.base.evidence import Ok
 from hsmctl.base.findings import RuleSeverity
-from hsmctl.base.settings.hints import ADD_CRYPTO_USER, PASSWORD_SOURCE
+from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER, PASSWORD_SOURCE
 from hsmctl.base.text_format import pluralize
 from hsmctl.host.rules.client_check import certificate_command
 from hsmctl.host.rules.mtls import MtlsEnforcement
@@ -58,7 +58,7 @@ _ADVISED_QUORUM = 2
 def check_admin_count(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that two admins can log in (US-01)."""
     if report.evidence.users is None:
-        yield _unread_finding(report)
+        yield _unread_finding(report, facts)
         return
     names = [user.name for user in _usable_users(report.evidence.users) if user.role == Role.ADMIN]
     says = f"{'only ' if len(names) == 1 else ''}{pluralize(len(names), 'admin')} can log in on every HSM"
@@ -162,7 +162,7 @@ def check_quorums(report: CoverageReport, facts: ClusterFacts) -> Iterator[Postu
     """
     values = report.evidence.values
     if values is None:
-        yield _unread_finding(report)
+        yield _unread_finding(report, facts)
         return
     for topic, changes in _REQUIRED_QUORUMS.items():
         value = values.get(topic)
@@ -198,7 +198,7 @@ def check_spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterato
     users = report.evidence.users
     values = report.evidence.values
     if users is None or values is None:
-        yield _unread_finding(report)
+        yield _unread_finding(report, facts)
         return
     needed = largest_quorum_value(values)
     usable_approvers = approvers(_usable_users(users))
@@ -226,7 +226,7 @@ def check_spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterato
 def check_admin_mfa(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that every admin has MFA on every HSM (US-04)."""
     if report.evidence.users is None:
-        return iter((_unread_finding(report),))
+        return iter((_unread_finding(report, facts),))
     admin_users = [user for user in report.evidence.users if user.role == Role.ADMIN]
     if not admin_users:
         return iter((not_applicable("no admin is activated"),))
@@ -259,7 +259,7 @@ def check_locked_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[
     locked everywhere. For a lock on only some HSMs, the report's own sentence about that user is shown.
     """
     if report.evidence.users is None:
-        return iter((_unread_finding(report),))
+        return iter((_unread_finding(report, facts),))
     sentence_by_user = {
         finding.name: finding.sentence for finding in report.findings if finding.kind is EvidenceKind.USER
     }
@@ -308,7 +308,7 @@ def _may_have_key_store(facts: ClusterFacts) -> bool:
 def check_crypto_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that there is more than one crypto user, not counting the user of KMS (US-06)."""
     if report.evidence.users is None:
-        yield _unread_finding(report)
+        yield _unread_finding(report, facts)
         return
     names = [user.name for user in report.evidence.users if user.role == Role.CRYPTO_USER and user.name != KMS_USER]
     if len(names) == 1:
@@ -367,7 +367,9 @@ def check_mutual_tls(report: CoverageReport, facts: ClusterFacts) -> Iterator[Po
     else:
         why = evidence.failures.get(EvidenceLevel.LOGIN) or evidence.failures.get(EvidenceLevel.HOST) or "not read"
         fix = ADD_CRYPTO_USER
-        if evidence.as_user or evidence.failed_logins or EvidenceLevel.HOST in evidence.failures:
+        if not facts.client_hosts:
+            fix = ADD_CLIENT
+        elif evidence.as_user or evidence.failed_logins or EvidenceLevel.HOST in evidence.failures:
             fix = "correct what keeps the crypto user from reading it: hsmctl help troubleshooting"
         yield unknown(f"only a crypto user can read it: {why}", fix=fix)
 
@@ -386,10 +388,10 @@ def _has_key_store(facts: ClusterFacts) -> bool:
     )
 
 
-def _unread_finding(report: CoverageReport) -> PostureFinding:
+def _unread_finding(report: CoverageReport, facts: ClusterFacts) -> PostureFinding:
     """Return the finding for a report that lacks the users or the quorum values."""
     why = report.evidence.failures.get(EvidenceLevel.HOST, "no answer")
     return unknown(
         f"users and approvals can only be read through a client host: {why}",
-        fix=Command("client check", cluster=SAME_CLUSTER),
+        fix=Command("client check", cluster=SAME_CLUSTER) if facts.client_hosts else ADD_CLIENT,
     )

@@ -53,7 +53,7 @@ CHECKS = tuple(
     )
 )
 
-_ABOUT_A_HOST = ("net explain", "net links", "key lint")
+_ABOUT_A_HOST = ("net explain", "net links", "key lint", "client check")
 _INTENT = re.compile(r"next: hsmctl (config set \S*(?:min_hsms|min_azs|count_only|count_only_users) .*)")
 _WITHOUT_STOPPED_HOSTS = re.compile(r"stopped on purpose: hsmctl (.*)")
 _GOOD_WORDS = ("healthy", "parked", "changing")
