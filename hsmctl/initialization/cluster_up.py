@@ -27,7 +27,7 @@ from hsmctl.aws.cluster import Certificates, Cluster, HsmState, existing_cluster
 from hsmctl.aws.cluster_section import new_section
 from hsmctl.base.certificate_signatures import parse_certificates
 from hsmctl.base.command import Command, OptionAdvice
-from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.output_files import check_outputs
@@ -37,6 +37,7 @@ from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import check_preconditions
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.new_settings import NewSettings
+from hsmctl.change.rules.operation import StepRecord, StepState
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.cluster.admission import Admissions
@@ -597,10 +598,8 @@ class ClusterUp(Service):
         planned_user = partial(PlannedUser, host=host, cluster=cluster.cluster_id or request.name)
         users = [planned_user(name=FIRST_ADMIN, role=Role.ADMIN, sink=self._admin_sink(cluster, request))]
         second_sink = passwords.admin_place(second_admin, request.second_sink, cluster)
-        # The setting alone makes no run ask for a new password on a cluster that is in use.
-        if second_sink == TYPED and not (request.second_sink or needs_activation(cluster)):
-            second_sink = ""
-        if second_sink and not self._second_admin_has_left(cluster, request):
+        is_left_out = self._second_admin_has_left(cluster, request) or self._needs_second_sink(cluster, request)
+        if second_sink and not is_left_out:
             users.append(planned_user(name=second_admin, role=Role.ADMIN, sink=second_sink))
         user_sink = passwords.place_of(context.password, crypto_user)
         users.append(planned_user(name=crypto_user, role=Role.CRYPTO_USER, sink=user_sink))
@@ -614,15 +613,38 @@ class ClusterUp(Service):
         name = check_name(request.second_admin)
         if request.second_sink or not self.use(Passwords).place(name, "", cluster):
             return False
-        actions = [
-            record.step.action
+        actions = [record.step.action for record in self._user_records(cluster, name) if record.changed]
+        return actions[-1:] == [AccessAction.DELETE_USER]
+
+    def _needs_second_sink(self, cluster: Cluster, request: UpRequest) -> bool:
+        """Return whether only the settings ask for a second admin with a typed password, on a cluster in use.
+
+        No run asks for that password, unless an earlier one has planned the admin and stopped before it.
+        """
+        name = check_name(request.second_admin)
+        if request.second_sink or needs_activation(cluster):
+            return False
+        if self.use(Passwords).admin_place(name, "", cluster) != TYPED:
+            return False
+        records = self._user_records(cluster, name)
+        return not records or any(record.state is StepState.DONE for record in records)
+
+    def _user_records(self, cluster: Cluster, name: str) -> list[StepRecord]:
+        """Return the journal's steps that create or delete a user, whether or not they have run."""
+        actions = (AccessAction.DELETE_USER, AccessAction.CREATE_USER, UpAction.ADD_USER, ClusterAction.CREATE_ADMIN)
+        return [
+            record
             for operation in self.connection.operations.all()
             if operation.target == cluster.cluster_id
             for record in operation.steps
-            if record.step.action in (AccessAction.DELETE_USER, AccessAction.CREATE_USER, UpAction.ADD_USER)
-            if record.changed and StepUser.of(record.step.inputs).name == name
+            if record.step.action in actions and StepUser.of(record.step.inputs).name == name
         ]
-        return actions[-1:] == [AccessAction.DELETE_USER]
+
+    def _lacks_user(self, cluster: Cluster, host: str, name: str) -> bool:
+        """Return whether a host's listing shows that a cluster lacks a user."""
+        with suppress(HsmctlError):
+            return all(user.name != name for user in self.use(UserAccounts).list(cluster, host).users)
+        return False
 
     def _admin_sink(self, cluster: Cluster, request: UpRequest) -> str:
         """Return the place of the first admin's password; it can be empty only for a cluster that is activated.
@@ -758,6 +780,12 @@ class ClusterUp(Service):
             yield "AWS cannot recover a lost admin password; " + second_admin
         if self._second_admin_has_left(cluster, request):
             yield f"{request.second_admin} was deleted and is not created again; the context still names its password"
+        elif (
+            cluster.active_hsms
+            and self._needs_second_sink(cluster, request)
+            and self._lacks_user(cluster, target.admin.host, check_name(request.second_admin))
+        ):
+            yield f"{request.second_admin} is not created; to type its password, add --second-sink prompt"
         users = target.users
         if needs_activation(cluster):
             users = (target.admin, *users)

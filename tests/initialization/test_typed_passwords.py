@@ -217,11 +217,31 @@ def test_an_offline_ca_postpones_the_prompts_and_keeps_the_option(region):
 
 def test_a_cluster_in_use_gets_a_typed_second_admin_only_on_request(region):
     region.run(*UP, context=replace(TYPED, passwords={"admin": PROMPT}))
-    assert "nothing to change" in region.run(*UP).out
+    ran = region.run(*UP)
+    assert "nothing to change" in ran.out
+    assert "admin2 is not created; to type its password, add --second-sink prompt" in ran.out + ran.err
     assert region.prompts == []
     assert region.run(*UP, "--second-sink", "prompt").code == 0
     assert sorted(region.prompts) == sorted(["password of admin", *twice("admin2"), "password of app"])
     assert region.set_passwords() == PASSWORDS
+
+
+def test_a_run_after_an_abandoned_one_creates_the_typed_second_admin(region, finished):
+    region.die_at(finished.record_of("activate", "step-done"), *UP)
+    region.hsmctl(TYPED).operations.abandon(region.open_operations()[0].operation_id, "start again")
+    assert set(region.set_passwords()) == {"admin"}
+    assert region.run(*UP).code == 0
+    assert region.set_passwords() == PASSWORDS
+    again = region.run(*UP)
+    assert "admin2" not in again.out + again.err
+
+
+def test_a_typed_second_admin_who_was_deleted_is_not_created_again(region):
+    region.run(*UP)
+    for users in region.plane.hsms.users.values():
+        users.pop("admin2", None)
+    assert "nothing to change" in region.run(*UP).out
+    assert "admin2" not in region.set_passwords()
 
 
 def test_activate_asks_for_both_passwords_before_it_sets_one(tmp_path, finished):
