@@ -21,6 +21,7 @@ from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
+from hsmctl.integration.edit_guards import edit_guards
 from hsmctl.integration.host_fit import add_library_settings, add_product_settings
 from hsmctl.integration.host_steps import HOST_STEPS, ServiceHostStep
 from hsmctl.integration.io.shell_host import ServiceHost, ServiceHosts
@@ -31,6 +32,7 @@ from hsmctl.integration.key_steps import (
     ServiceKeyStep,
     generated_label,
 )
+from hsmctl.integration.own_user import own_user_checks
 from hsmctl.integration.records import IntegrationRecords, as_served, check_no_clash, read_records
 from hsmctl.integration.rules import oracle
 from hsmctl.integration.rules.file_parts import differences, file_changes
@@ -39,7 +41,7 @@ from hsmctl.integration.rules.finding import required, unread
 from hsmctl.integration.rules.host import HostFile, ServiceState, main_file
 from hsmctl.integration.rules.host_checks import limit_findings
 from hsmctl.integration.rules.integration import LOCAL_FILES, SERVERS, HsmLibrary, Integration, Product
-from hsmctl.integration.rules.libraries import choose_library
+from hsmctl.integration.rules.libraries import LIBP11_MAX_PIN_BYTES, choose_library
 from hsmctl.integration.rules.listeners import ANY, normalize_address
 from hsmctl.integration.rules.local_edits import NO_EDIT_LOST, LocalEdits
 from hsmctl.integration.rules.options import IntegrationOptions, check_options, check_options_fit
@@ -52,8 +54,6 @@ from hsmctl.integration.service_keys import ServiceKeys, find_replicas, open_key
 from hsmctl.integration.surroundings import EnvironmentChecks, preconditions_of
 from hsmctl.integration.token_environment import configured_values, token_values
 
-_LIBP11_MAX_PIN_BYTES = 32
-"""The libp11 engine truncates a longer PIN, so that every login would fail."""
 _STEPS_THAT_LOG_IN = (*KEY_STEPS, IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
 
 
@@ -187,9 +187,15 @@ class IntegrationPlans(Service):
         integration = change.integration
         next_step = f"{integration.host} is not changed; when the CA has signed, give --cert FILE instead of --csr-out"
         title = f"request certificates for {integration}"
+        later_checks = own_user_checks(integration, change.before, key_planner.options, key_planner.hsm)
+        warnings = [f"before --cert, {check.problem}: {check.why}" for check in later_checks if not check.holds]
         return PlannedIntegration(
             self._build_plan(
-                title, change, key_planner.steps(integration), key_planner.preconditions(integration), [next_step]
+                title,
+                change,
+                key_planner.steps(integration),
+                key_planner.preconditions(integration),
+                [*warnings, next_step],
             )
         )
 
@@ -234,7 +240,9 @@ class IntegrationPlans(Service):
             change,
             (*key_planner.steps(integration), *host_steps(change, files, service, kept=kept_issuers)),
             (
+                *own_user_checks(integration, before, key_planner.options, key_planner.hsm),
                 *site_preconditions,
+                *edit_guards(edits, key_planner.options.certificates),
                 required(*NO_FILE_REPLACED, [foreign_finding(integration, foreign_paths)]),
                 *preconditions_of(findings),
                 *key_planner.preconditions(integration),
@@ -381,8 +389,8 @@ def _verify_login(integration: Integration, service_keys: ServiceKeys) -> Integr
     The slot is taken from the token only for Java's SunPKCS11, whose configuration selects a token by slot and not by
     label. A lab cluster, which has no `token`, keeps the label of the service's own SoftHSM copy.
     """
-    if integration.library is HsmLibrary.PKCS11_ENGINE and len(service_keys.pin.encode()) > _LIBP11_MAX_PIN_BYTES:
-        why = f"{integration.library} reads {_LIBP11_MAX_PIN_BYTES} bytes, including the user's name"
+    if integration.library is HsmLibrary.PKCS11_ENGINE and len(service_keys.pin.encode()) > LIBP11_MAX_PIN_BYTES:
+        why = f"{integration.library} reads {LIBP11_MAX_PIN_BYTES} bytes, including the user's name"
         raise Conflict("the PIN is too long", why, "install pkcs11-provider, or use a shorter password")
     token_facts = service_keys.describe_token()
     if not integration.token:
@@ -464,8 +472,7 @@ def _setup_warnings(change: IntegrationChange, host_files: Mapping[str, HostFile
         yield from (*oracle.next_statements(integration.crypto_user), oracle.DATA_LOSS)
     elif change.before is None or change.before.crypto_user != integration.crypto_user:
         user = integration.crypto_user or integration.token
-        hint = "; --crypto-user names a user for this service alone" if integration.crypto_user else ""
-        yield f"the PIN of {user} is stored on {integration.host}, and allows the use of all keys of {user}{hint}"
+        yield f"the PIN of {user} is stored on {integration.host}, and allows the use of all keys of {user}"
     if integration.product is Product.HAPROXY and re.search(
         f"^{CHROOT}", host_files[main_file(integration)].content, re.MULTILINE
     ):

@@ -208,6 +208,16 @@ class ServiceKeys:
         """The keys that the search found on at least one replica."""
         return listed_keys(self.readings)
 
+    def find_other_key(self, own: Sequence[Identity]) -> Key | None:
+        """Return one of the user's private or secret keys beyond these, if it has any. The rest is not read."""
+
+        def read(_: Replica, token: Token) -> Key | None:
+            templates = ({"class": CLASS_NUMBERS[each]} for each in (ObjectClass.PRIVATE, ObjectClass.SECRET))
+            found = (key for template in templates for key in token.objects.find(template, len(own) + 1))
+            return next((key for key in found if key.identity not in own), None)
+
+        return self._user_connection.token_opener.read(self.replicas, seconds_left(), read)
+
     def key_name(self, text: str) -> KeyName:
         """Parse a key name from the command line, which may also be a key reference of cloudhsm-cli."""
         references = self._user_connection.use(KeyReferences)

@@ -54,7 +54,7 @@ def measure() -> None:
 
 
 def compare(kind: str, library: str) -> None:
-    site = "--product nginx --server-name localhost --listen 127.0.0.1:8443 --self-signed"
+    site = "--product nginx --server-name localhost --listen 127.0.0.1:8443 --self-signed --crypto-user ops_cu"
     hsmctl(f"integration apply web {site} --generate {kind} --library {library}")
     pairs = [(handshake("nginx", 8443), handshake("file", 9443)) for _ in range(ROUNDS)]
     lab, file = (statistics.median(column) for column in zip(*pairs, strict=True))

@@ -296,7 +296,7 @@ def test_a_resume_installs_no_expired_certificate(world, connections) -> None:
 
 def test_a_resume_checks_the_client_again(world) -> None:
     world.as_cloudhsm()
-    resume = interrupt(world, APPLY)
+    resume = interrupt(world, f"{APPLY} --crypto-user ops_cu")
     world.clients.hosts["app1"] = ("127.16.7.10",)
     assert "client is not configured correctly" in world.do(resume, 5).err
     assert PIN not in world.host.files

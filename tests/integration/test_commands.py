@@ -176,7 +176,9 @@ def test_a_service_has_one_integration(world) -> None:
 )
 def test_the_files_for_cloudhsm_have_the_lines_of_the_user_guide(world, product, lines) -> None:
     world.as_cloudhsm()
-    world.do(f"integration apply web --server-name a.test --key tls --self-signed --product {product}")
+    world.do(
+        f"integration apply web --server-name a.test --key tls --self-signed --product {product} --crypto-user {USER}"
+    )
     written = "".join(file.content for file in world.host.files.values())
     assert [line for line in lines if line not in written] == []
     assert world.problems() == {}

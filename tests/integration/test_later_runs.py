@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from support.key.outside_ca import OutsideCa, as_pem
@@ -13,7 +14,7 @@ from support.world import CLUSTER, NOW
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.change.rules.plan import Plan, Step
-from hsmctl.integration.rules.deletion_warnings import add_service_warnings
+from hsmctl.integration.rules.deletion_warnings import guard_services
 from hsmctl.integration.rules.host import HostFile
 
 WEB = "/etc/hsmctl/integrations/web"
@@ -196,7 +197,7 @@ def test_a_rollback_keeps_a_changed_line(web) -> None:
         ("openssl.cnf", "activate = 1", "activate = marker", {}, "(activate)"),
         ("run", "exec", "touch marker\nexec", {"owner": "www-data"}, "(touch)"),
         ("run", "exec", "touch marker\nexec", {"mode": 0o777}, "(touch)"),
-        ("environment", "", "export TOKEN='a\nmarker=b'\n", {}, "set for TOKEN in"),
+        ("environment", "OPENSSL_CONF=", "OPENSSL_CONF=marker", {}, "set for OPENSSL_CONF in"),
         ("rsa.crt", "", "marker\n", {}, "--cert FILE"),
     ],
 )
@@ -207,6 +208,40 @@ def test_a_repair_names_what_it_discards(web, file, old, new, values, words) -> 
     said = web.do("integration apply web").err
     assert words in said
     assert "marker" not in said
+    assert web.host.files[path] == original
+
+
+def test_an_added_variable_is_lost_only_on_request(web) -> None:
+    path = f"{WEB}/environment"
+    original = web.host.files[path]
+    edit(web, path, "", "export TOKEN='a\nmarker=b'\n")
+    said = web.do(RENEW, 5).err
+    assert "the service would lose TOKEN:" in said
+    assert "marker" not in said
+    assert "marker" in web.host.files[path].content
+    web.do(f"{RENEW} --allow-break unused")
+    assert web.host.files[path] == original
+
+
+def test_a_certificate_that_was_renewed_on_the_host_is_not_replaced_by_the_old_one(web) -> None:
+    path = f"{WEB}/rsa.crt"
+    web.do(f"{RENEW} --days 200")
+    Path("by-hand.pem").write_text(web.host.files[path].content)
+    web.do(f"{RENEW} --days 90")
+    web.host.files[path] = replace(web.host.files[path], content=Path("by-hand.pem").read_text())
+    assert "add --cert FILE" in web.do("integration apply web", 5).err
+    web.do("integration apply web --cert by-hand.pem")
+    web.do("integration apply web")
+    assert web.host.files[path].content == Path("by-hand.pem").read_text()
+
+
+@pytest.mark.parametrize("key_and_days", ["tls --days 10", "ca --days 200"])
+def test_a_repair_replaces_a_certificate_that_ends_sooner_or_is_another_keys(web, key_and_days, tmp_path) -> None:
+    path = f"{WEB}/rsa.crt"
+    original = web.host.files[path]
+    web.do(f"key selfsign {key_and_days} --subject CN=a.test --out {tmp_path}/other.pem")
+    web.host.files[path] = replace(original, content=(tmp_path / "other.pem").read_text())
+    web.do("integration apply web")
     assert web.host.files[path] == original
 
 
@@ -279,10 +314,10 @@ def test_the_password_file_counts_for_the_contexts_own_user(web, tmp_path) -> No
 @pytest.mark.parametrize(("label", "user", "count"), [("tls", USER, 1), ("tls", "other", 0), ("ca", USER, 0)])
 def test_unsharing_the_key_from_the_services_user_warns(world, label, user, count) -> None:
     world.as_cloudhsm()
-    world.do(f"{INSTALL} nginx")
+    world.do(f"{INSTALL} nginx --crypto-user {USER}")
     step = Step(action="unshare-key", says="", inputs={"with_user": user}, key_label=label)
     plan = Plan(title="", region="", account="", made_at=NOW, cluster_id=CLUSTER, steps=(step,))
-    assert len(add_service_warnings(plan, world.journal.summary).warnings) == count
+    assert len(guard_services(plan, world.journal.summary).warnings) == count
 
 
 def test_a_renewal_journals_the_certificate_that_it_deletes_from_the_token(world) -> None:

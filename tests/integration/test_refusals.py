@@ -60,7 +60,7 @@ def test_an_empty_certificate_on_standard_input_is_named(world, monkeypatch):
 
 def test_a_client_that_cannot_be_read_is_no_healthy_one(world):
     world.as_cloudhsm()
-    world.do(f"{SITE} --key tls --self-signed")
+    world.do(f"{SITE} --key tls --self-signed --crypto-user {USER}")
     world.clients.errors["app1"] = Unreachable("no answer from app1")
     assert world.problems()["cluster"].startswith("unknown: ")
 
@@ -146,7 +146,7 @@ def test_a_label_that_would_break_a_configuration_is_refused(world):
 
 def test_a_key_that_was_renamed_is_missed(world):
     world.do(APPLY.replace("apply web", "apply moved"))
-    world.do("key rename moved-ec elsewhere")
+    world.do("key rename moved-ec elsewhere --allow-break test")
     assert "the key moved-ec is missing" in refusal(world, "integration apply moved --listen 8443", ExitCode.CONFLICT)
 
 
@@ -162,7 +162,8 @@ def test_a_key_without_an_id_is_refused_for_java(world):
 def test_a_key_that_cloudhsm_cli_does_not_list_gets_no_reference(world):
     world.as_cloudhsm()
     world.consoles.cluster.keys = ()
-    assert "cloudhsm-cli lists 0 private keys" in refusal(world, f"{SITE} --key tls --self-signed", ExitCode.CONFLICT)
+    line = f"{SITE} --key tls --self-signed --crypto-user {USER}"
+    assert "cloudhsm-cli lists 0 private keys" in refusal(world, line, ExitCode.CONFLICT)
 
 
 def test_a_search_that_fails_is_not_taken_for_a_missing_key(world, monkeypatch):
@@ -177,7 +178,10 @@ def test_a_search_that_fails_is_not_taken_for_a_missing_key(world, monkeypatch):
 
 @pytest.mark.parametrize(
     ("password", "code", "cause"),
-    [("p" * 32, ExitCode.CONFLICT, "the PIN is too long"), (f"{USER}:{PASSWORD}", ExitCode.USAGE, "it begins with")],
+    [
+        ("p" * (32 - len(f"{USER}:")), ExitCode.CONFLICT, "the PIN is too long"),
+        (f"{USER}:{PASSWORD}", ExitCode.USAGE, "it begins with"),
+    ],
     ids=["too long", "with the user"],
 )
 def test_a_pin_that_would_lock_the_user_is_not_installed(world, tmp_path, password, code, cause):

@@ -244,7 +244,7 @@ def test_a_renewed_ca_certificate_keeps_the_installed_issuers_above_it(world):
 def cross_signed(world):
     world.as_cloudhsm()
     world.context = replace(world.context, clients=(ClientEntry(name="app1", exec=("false",)),))
-    apply(world, site(ISSUING), ISSUING_CERTIFICATE, CROSS, options=NGINX)
+    apply(world, site(ISSUING), ISSUING_CERTIFICATE, CROSS, options=f"{NGINX} --crypto-user ops_cu")
     return world
 
 

@@ -21,7 +21,8 @@ from support.judges import verify_jar, verify_signature
 pytestmark = pytest.mark.slow
 WEB = "/etc/hsmctl/integrations/web"
 CA = "--ca-key ca --ca-cert ca.pem"
-SITE = f"--server-name localhost --listen 127.0.0.1:8443 --generate rsa --generate ec {CA}"
+OPS = "--crypto-user ops_cu"
+SITE = f"{OPS} --server-name localhost --listen 127.0.0.1:8443 --generate rsa --generate ec {CA}"
 CURL = "curl -sSf -m 20 --cacert root.pem https://localhost:8443/"
 CLIENTS = ("--tlsv1.3", "--tls-max 1.2 --ciphers ECDHE+aRSA", "--tls-max 1.2 --ciphers ECDHE+aECDSA")
 WITHOUT_ENVIRONMENT = "rm -rf /etc/systemd/system/nginx.service.d; sed -i /environment/d /etc/default/nginx"
@@ -131,7 +132,7 @@ def test_later_sites_and_lines_outlast_renewals_and_a_new_password(product: str)
     require(*PACKAGES[product])
     unit = PACKAGES[product][0]
     site = f"--product {product} --server-name www.test --upstream 127.0.0.1:8000 --generate rsa --generate ec"
-    hsmctl(f"integration apply web {site} {CA} --days 200 --subject CN=www.test,O=Example")
+    hsmctl(f"integration apply web {OPS} {site} {CA} --days 200 --subject CN=www.test,O=Example")
     shell("openssl req -x509 -newkey rsa -nodes -keyout /run/own.key -out /run/own.crt -subj /CN=blog.test")
     for path, text in LATER_LINES[product].items():
         shell(f"echo {shlex.quote(text)} >> {path}")
@@ -168,7 +169,7 @@ def test_apache_on_port_443(init: str) -> None:
     require(*PACKAGES["apache"])
     for switch in ("a2enmod", "a2dismod"):
         shell(f"{switch} ssl")
-        hsmctl(f"integration apply web --product apache --server-name localhost --generate ec {CA}")
+        hsmctl(f"integration apply web {OPS} --product apache --server-name localhost --generate ec {CA}")
         assert succeeds(CURL.replace(":8443", "")), f"apache on port 443 after {switch} ssl"
         remove("web")
 
@@ -245,7 +246,7 @@ def test_a_crypto_user_of_its_own(init: str) -> None:
 def test_jarsigner() -> None:
     require("jarsigner", "default-jdk")
     bare = files()
-    hsmctl("integration apply web --product java --user nobody --generate rsa --generate ec --self-signed")
+    hsmctl(f"integration apply web {OPS} --product java --user nobody --generate rsa --generate ec --self-signed")
     for key in ("web-rsa", "web-ec"):
         shell("mkdir -p -m 777 /run/jars; jar cf /run/jars/a.jar site; chown nobody /run/jars/a.jar")
         shell(f"runuser -u nobody -- {WEB}/jarsigner /run/jars/a.jar {key}")
@@ -259,7 +260,7 @@ def test_jarsigner() -> None:
 @on_scratch_host
 def test_pkcs11_tool() -> None:
     require("pkcs11-tool", "opensc")
-    hsmctl("integration apply web --product pkcs11 --user nobody --generate rsa")
+    hsmctl(f"integration apply web {OPS} --product pkcs11 --user nobody --generate rsa")
     hsmctl("key generate RSA --label later --id 77 --for sign")
     tool = "PIN=$(cat $PKCS11_PIN_FILE) pkcs11-tool --module $PKCS11_MODULE --pin env:PIN -s -m SHA256-RSA-PKCS --id 77"
     shell(f"runuser -u nobody -- {WEB}/run sh -c '{tool}' < root.pem > signature")

@@ -166,7 +166,7 @@ def kms(_: str) -> Iterator[Change]:
 
 def integrations(_: str) -> Iterator[Change]:
     site = "--product nginx --host app1 --server-name a.test --listen 127.0.0.1:8443 --generate ec --self-signed"
-    yield f"integration apply web {site}", "integration list", "[].name == ['web']"
+    yield f"integration apply web {site} --crypto-user ops_cu", "integration list", "[].name == ['web']"
     hsmctl("integration check web")
     yield "integration remove web", "integration list", "length(@) == `0`"
 

@@ -78,7 +78,7 @@ def test_curl_keeps_verifying_nginx():
         public_pem = hsmctl("key export site").out
         Path("first.pem").write_bytes(as_pem(FIRST.issue("localhost", public_pem, 405, host="localhost")[:2]))
         site = "--product nginx --server-name localhost --listen 127.0.0.1:8443"
-        hsmctl(f"integration apply web {site} --key site --cert first.pem")
+        hsmctl(f"integration apply web {site} --key site --cert first.pem --crypto-user ops_cu")
         for ca, days, length in RENEWALS:
             chain = ca.issue("localhost", public_pem, days, host="localhost")
             Path("renewed.pem").write_bytes(as_pem(chain[:length]))

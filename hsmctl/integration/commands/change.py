@@ -41,7 +41,7 @@ class IntegrationPlanShown:
 def plan(session: Session, wanted: IntegrationOptions, allow_break: str) -> int:
     """Show what `integration apply` would do, with every line that it would write."""
     session.check_account()
-    planned = _plan_service(session).apply(wanted)
+    planned = _plan_service(session).apply(replace(wanted, verb="plan"))
     playbook = session.areas.playbook(session.connection, planned.plan.noun)
     checked_plan = session.connection.operations.with_preconditions(planned.plan, playbook)
     checked_plan = checked_plan.with_waivers({BREAK_WAIVER: allow_break})
@@ -55,9 +55,9 @@ def plan(session: Session, wanted: IntegrationOptions, allow_break: str) -> int:
 
 @verb(
     "apply",
-    "hsmctl integration apply web --product nginx --server-name a.test --generate ec --ca-key ca",
+    "hsmctl integration apply web --product nginx --server-name a.test --crypto-user www --generate ec --ca-key ca",
     "hsmctl integration apply web --key tls-2027 --cert tls-2027.pem",
-    "hsmctl integration apply signer --product java --user build --key code --cert code.pem",
+    "hsmctl integration apply signer --product java --user build --crypto-user signer --key code --cert code.pem",
     "hsmctl integration apply tde --product oracle --host db1",
 )
 @with_integration_options

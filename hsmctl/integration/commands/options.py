@@ -38,7 +38,7 @@ cluster_option = _string_option(
     "--cluster", metavar="ID", kind=CLUSTER_NAME, says="Id or name of the cluster; needed if there are several."
 )
 crypto_user_option = _string_option(
-    "--crypto-user", metavar="NAME", says="Crypto user of the service. Default: the context's."
+    "--crypto-user", metavar="NAME", says="Crypto user of the service. Default: the context's, if it has no other keys."
 )
 password_option = _string_option(
     "--password-file", metavar="FILE", says="File with that user's password. Default: from the context, or a prompt."

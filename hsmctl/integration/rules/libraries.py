@@ -14,6 +14,8 @@ from hsmctl.integration.rules.host import HostSoftware, version_of
 from hsmctl.integration.rules.integration import OPENSSL_SERVERS, HsmLibrary, Integration, Product
 from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 
+LIBP11_MAX_PIN_BYTES = 31
+"""The libp11 engine truncates a longer PIN in a file, so that every login would fail."""
 _RSA_ALGORITHMS = ("RSA-2048", "RSA-3072", "RSA-4096")
 _JAVA_PRODUCTS = (Product.TOMCAT, Product.JAVA)
 

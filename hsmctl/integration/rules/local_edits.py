@@ -89,6 +89,16 @@ class LocalEdits:
             elif part.path.endswith("environment") and (names := _edited_variables(part.content, text)):
                 yield f"this discards what somebody set for {list_names(names)} in {part.path}"
 
+    def added_variables(self) -> list[str]:
+        """Return the variables in the file `environment` that hsmctl has not written, and will not write."""
+        path = self.integration.path("environment")
+        installed = own_parts(self.before, self.host_files)
+        if path not in self.host_files or all(part.path != path for part in installed):
+            return []
+        written = "\n".join(part.content for part in (*installed, *parts_of(self.after)) if part.path == path)
+        own_names = dict(_VARIABLE.findall(written))
+        return [name for name, _ in _VARIABLE.findall(self.host_files[path].content) if name not in own_names]
+
     def parts_to_save(self) -> list[FilePart]:
         """Return the edited parts of `after`, for a rollback. One that cannot be merged stays as it is."""
         parts = {part.path: part for part in parts_of(self.after)}

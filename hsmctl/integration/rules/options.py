@@ -73,6 +73,8 @@ class IntegrationOptions:
 
     name: str
     """The name of the integration, that is, of this setup of one product on one host."""
+    verb: str = "apply"
+    """The verb that was given these options, for advice that repeats it."""
     host: str = ""
     product: Product | None = None
     library: HsmLibrary | None = None
