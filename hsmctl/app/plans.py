@@ -174,11 +174,11 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
     """Return the plan with warnings added.
 
     They concern drift, recent changes by others, a deleted namesake, services that the plan can stop, and hosts that a
-    restored cluster would reject.
+    restored cluster would reject. A plan that takes a service's key or user away gets a failed check instead.
     """
     from hsmctl.app.drift import Drift
     from hsmctl.cluster.rules.cluster_steps import RestoredBackup
-    from hsmctl.integration.rules.deletion_warnings import add_service_warnings
+    from hsmctl.integration.rules.deletion_warnings import guard_services
     from hsmctl.status.deleted_backups import DeletedBackups
     from hsmctl.status.timeline import Timelines
 
@@ -192,7 +192,7 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
         from hsmctl.sync.repairing.added_elsewhere import AddedElsewhere
 
         plan = connection.use(AddedElsewhere).add_warning(plan)
-    return add_service_warnings(plan, connection.journal.summary)
+    return guard_services(plan, connection.journal.summary)
 
 
 def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:

@@ -206,6 +206,9 @@ class ServiceHostStep:
     def finish(self) -> None:
         """Delete the backup, record the keys in use in the journal, and note the certificates for `status`."""
         self._delete_backup(self.change.after)
+        before = self.change.before
+        if before and before.cluster_id != self.change.integration.cluster_id:
+            self.connection.journal.append(REMOVED, journal_fields(before))
         self.connection.journal.append(
             REMOVED if self.change.removes else APPLIED, journal_fields(self.change.integration)
         )

@@ -1,7 +1,10 @@
-"""Adds warnings to plans that delete or change a key, crypto user, cluster or backup that a service needs.
+"""Guards the keys, crypto users, clusters and backups that a service needs against other plans.
+
+A plan that deletes or renames a service's key, or deletes its user, is refused. A step that can be undone, or whose
+purpose is to end a use, gets a warning.
 
 The services are integrations, and are known from the journal, so that no client host has to be contacted. The
-`integration` commands write the three kinds of journal record below with `journal_fields`, and `add_service_warnings`
+`integration` commands write the three kinds of journal record below with `journal_fields`, and `guard_services`
 reads them.
 """
 
@@ -12,16 +15,18 @@ from dataclasses import replace
 from typing import Any
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.base.command import Blank, Command
+from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.rules.summary import JournalSummary
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction
 from hsmctl.integration.rules.integration import Integration, Product
 from hsmctl.integration.rules.oracle import DATA_LOSS, MASTER_KEY
-from hsmctl.key.rules.change_steps import KeyAction, StepKeyName
+from hsmctl.key.rules.change_steps import KeyAction, StepKeyName, TokenInputs
 from hsmctl.key.rules.share_checks import ShareInputs
-from hsmctl.token.rules.key import text
+from hsmctl.token.rules.key import ObjectClass, text
+from hsmctl.token.rules.key_record import key_of_inputs
 
 APPLIED = "integration-applied"
 """The kind of the journal record that an integration was set up or changed."""
@@ -46,21 +51,71 @@ def journal_fields(integration: Integration) -> dict[str, object]:
         "integration": str(integration),
         "product": integration.product,
         "cluster_id": integration.cluster_id,
+        "token": integration.token,
         "user": integration.crypto_user,
         "keys": [[key.identity.label.hex(), key.key_id] for key in integration.keys],
     }
 
 
-def add_service_warnings(plan: Plan, read_summary: Callable[[], JournalSummary]) -> Plan:
-    """Return the plan with a warning for each integration that it can break.
+def guard_services(plan: Plan, read_summary: Callable[[], JournalSummary]) -> Plan:
+    """Return the plan with a failed check or a warning for each integration that it can break.
 
     Args:
         read_summary: Reads the journal's summary. It is called only if the plan has a risky step.
     """
     steps = [step for step in plan.steps if step.action in _RISKY_ACTIONS]
     integrations = _integrations_in_use(read_summary().records_of(APPLIED, REMOVED, MASTER_KEY_SEEN)) if steps else []
-    warnings = (warning for step in steps for warning in _step_warnings(plan, step, integrations))
-    return replace(plan, warnings=(*plan.warnings, *dict.fromkeys(warnings)))
+    warnings = list[str]()
+    checks: dict[str, Precondition] = {}
+    for step in steps:
+        for says, record in _dependencies(plan, step, integrations):
+            if _is_lasting_break(plan, step, record):
+                checks[says] = _refusal(says, step, record)
+            else:
+                warnings.append(says)
+    return replace(
+        plan,
+        preconditions=(*plan.preconditions, *checks.values()),
+        warnings=(*plan.warnings, *(says for says in dict.fromkeys(warnings) if says not in checks)),
+    )
+
+
+def _is_lasting_break(plan: Plan, step: Step, record: _Record | None) -> bool:
+    """Return whether a step takes away the very key or user of an integration, and not a copy or a public half.
+
+    Args:
+        record: None for a master key of Oracle, whichever database has made it.
+    """
+    if step.action == AccessAction.DELETE_USER:
+        return True
+    renames = step.action == KeyAction.CHANGE_KEY and not {"set:label", "set:id"}.isdisjoint(step.inputs)
+    if not (renames or step.action == KeyAction.DELETE_KEY):
+        return False
+    if key_of_inputs(step.inputs).identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.SECRET):
+        return False
+    if record is None:
+        return True
+    return (plan.cluster_id or TokenInputs.at(step.inputs).name) == (record.get("cluster_id") or record.get("token"))
+
+
+def _refusal(says: str, step: Step, record: _Record | None) -> Precondition:
+    """Return the failed check, with the commands that end the dependency."""
+    fix = "keep it for as long as the database or any backup of it exists"
+    if record and record.get("product") != Product.ORACLE:
+        name, _, host = str(record.get("integration")).partition(" on ")
+        option = (
+            {"--crypto-user": Blank("USER")} if step.action == AccessAction.DELETE_USER else {"--key": Blank("KEY")}
+        )
+        change = Command("integration apply", name, cluster=None, options={"--host": host, **option})
+        remove = Command("integration remove", name, cluster=None, options={"--host": host})
+        fix = "first give it another: " + change + "; or " + remove
+    return Precondition.breaking(
+        what="no service loses its key or user",
+        problem="a service would stop working",
+        why=says,
+        fix=fix,
+        harmed=(says,),
+    )
 
 
 def _integrations_in_use(records: Iterable[_Record]) -> list[_Record]:
@@ -76,15 +131,16 @@ def _integrations_in_use(records: Iterable[_Record]) -> list[_Record]:
     ]
 
 
-def _step_warnings(plan: Plan, step: Step, integrations: Iterable[_Record]) -> Iterator[str]:
-    """Yield the warnings about one step. A master key of Oracle gets one even if no known integration uses it."""
+def _dependencies(plan: Plan, step: Step, integrations: Iterable[_Record]) -> Iterator[tuple[str, _Record | None]]:
+    """Yield a sentence with the record of each integration that a step concerns; a master key of Oracle needs none."""
     label = bytes.fromhex(StepKeyName.of(step.inputs).label) if step.action in _KEY_ACTIONS else b""
     if label.startswith(MASTER_KEY):
-        yield f"{text(label)} is a master key of Oracle TDE: {DATA_LOSS}"
+        yield f"{text(label)} is a master key of Oracle TDE: {DATA_LOSS}", None
     for record in integrations:
         if dependency := _describe_dependency(plan, step, record):
             loses_data = record.get("product") == Product.ORACLE and step.action != AccessAction.CHANGE_PASSWORD
-            yield f"the integration {record.get('integration')} {dependency}{f': {DATA_LOSS}' if loses_data else ''}"
+            says = f"the integration {record.get('integration')} {dependency}"
+            yield f"{says}: {DATA_LOSS}" if loses_data else says, record
 
 
 def _describe_dependency(plan: Plan, step: Step, record: _Record) -> str:

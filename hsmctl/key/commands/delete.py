@@ -9,6 +9,7 @@ from hsmctl.cli.change import (
     ChangeOptions,
     changes,
     completable,
+    may_break,
     run_change,
 )
 from hsmctl.cli.session import Session
@@ -38,6 +39,7 @@ from hsmctl.token.rules.key_name import KeyPart
 )
 @click.option(LAST_UNWRAPPER_WAIVER, metavar="REASON", default="", help=OVERRIDES[LAST_UNWRAPPER_WAIVER])
 @changes
+@may_break
 @completable
 @with_token_options
 def delete_keys(

@@ -15,6 +15,7 @@ from hsmctl.cli.change import (
     ChangeOptions,
     changes,
     completable,
+    may_break,
 )
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
@@ -57,6 +58,7 @@ _LONGEST_ID = 128
 )
 @admin_key_option
 @changes
+@may_break
 @completable
 @with_token_options
 def set_attributes(
@@ -135,6 +137,7 @@ def set_attributes(
 @pair_option
 @bundle_option
 @changes
+@may_break
 @completable
 @with_token_options
 def rename_key(
