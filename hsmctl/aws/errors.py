@@ -13,7 +13,9 @@ from traceback import walk_tb
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.connection_errors import proxy_error
+from hsmctl.aws.denials import denial_hint, overriding_policy
 from hsmctl.aws.foreign_answers import not_from_aws
+from hsmctl.aws.iam_policy import roles_allowing
 from hsmctl.base.aws_profiles import invalid_aws_file
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, LiteralAwsCommand, join_text
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, NoAwsLocation, Unreachable, UsageError
@@ -99,14 +101,6 @@ _S3_TRANSIENT = frozenset(
 _PROFILE_HINT = "correct the profile in ~/.aws/config"
 _REGION_HINT = "enable the region in the AWS console (Account, AWS Regions), or leave it out"
 _CREDENTIALS_HINT = "check the context's access key; for a profile: aws sso login, or aws configure"
-CONTROL_POLICY_HINT = "no IAM policy can allow it: ask your AWS organization's administrator, or use an allowed region"
-_HINTS_BY_POLICY = {
-    "service control policy": CONTROL_POLICY_HINT,
-    "resource control policy": "no IAM policy can allow it: ask your AWS organization's administrator",
-    "VPC endpoint policy": "no IAM policy can allow it: ask the network's owner to allow it in the endpoint's policy",
-    "permissions boundary": "ask the account's administrator to allow it in the permissions boundary of your role",
-}
-"""The next step for each kind of policy that AWS names in a denial, and that the caller's policies cannot override."""
 FIX = "hsmctl:fix"
 """The key under which `sign_in.py` adds a hint to AWS's error response: how to replace the refused credentials."""
 _TRANSIENT = ("Throttl", "TooManyRequests", "LimitExceeded", "Timeout", "Internal", "Unavailable", "Busy", "Concurrent")
@@ -200,19 +194,7 @@ def _missing_crt() -> UsageError:
     return UsageError("AWS configuration", why, f"{command} (or see credential_process in: hsmctl help configuration)")
 
 
-def names_control_policy(message: str) -> bool:
-    """Return whether AWS blames a denial on a service control policy, which no policy in the account can override."""
-    return "service control policy" in message.lower()
-
-
-def overriding_policy(message: str) -> str:
-    """Return the kind of policy that AWS blames for a denial, if allowing the action in IAM would not help."""
-    return next((kind for kind in _HINTS_BY_POLICY if kind.lower() in message.lower()), "")
-
-
 def _iam_hint(action: str) -> str:
-    from hsmctl.aws.iam_policy import roles_allowing
-
     roles = [role.value for role in roles_allowing(action)] or [Blank("POLICY")]
     policies = join_text(" or ", (Command("iam policy", role, cluster=None) for role in roles))
     return f"allow {action} in IAM, or ask the account's administrator to; for the whole policy: " + policies
@@ -224,7 +206,7 @@ def convert_client_error(action: str, error: ClientError, renewal: str) -> Hsmct
     why = error.response["Error"].get("Message", "").rstrip(".")
     metadata = error.response["ResponseMetadata"]
     if code in DENIED and (policy := overriding_policy(why)):
-        return IamDenial(f"{action} denied by a {policy}", why, _HINTS_BY_POLICY[policy])
+        return IamDenial(f"{action} denied by a {policy}", why, denial_hint(f"{action}: {why}", ""))
     if code in DENIED:
         return IamDenial(f"{action} denied", why, _iam_hint(action))
     may_be_clock = code in (EXPIRED_OR_SKEWED, "AuthFailure")

@@ -373,7 +373,7 @@ def _break_glass_policy(scope: PolicyScope) -> tuple[IamStatement, ...]:
     )
 
 
-_DANGEROUS = (
+DANGEROUS_ACTIONS = (
     "cloudhsm:DeleteBackup",
     "cloudhsm:DeleteCluster",
     "cloudhsm:DeleteHsm",
@@ -383,6 +383,8 @@ _DANGEROUS = (
     "ec2:AuthorizeSecurityGroupIngress",
     "ec2:RevokeSecurityGroupIngress",
 )
+OWN_NETWORK_ONLY = "OwnNetworkOnly"
+"""The Sid of the only Deny statement, which `--from` adds for those actions."""
 
 
 def network_statements(granted: Sequence[IamStatement], networks: Sequence[str]) -> Iterator[IamStatement]:
@@ -391,14 +393,14 @@ def network_statements(granted: Sequence[IamStatement], networks: Sequence[str])
     Calls that CloudHSM makes to EC2 for the caller come from AWS's own addresses, so they are exempt (IAM user guide,
     aws:ViaAWSService).
     """
-    actions = tuple(action for action in _DANGEROUS if any(action in statement.actions for statement in granted))
+    actions = tuple(action for action in DANGEROUS_ACTIONS if any(action in statement.actions for statement in granted))
     conditions: dict[str, Mapping[str, str | tuple[str, ...]]] = {"Bool": {"aws:ViaAWSService": "false"}}
     if ranges := tuple(network for network in networks if not network.startswith("vpc-")):
         conditions["NotIpAddress"] = {"aws:SourceIp": ranges}
     if vpcs := tuple(network for network in networks if network.startswith("vpc-")):
         conditions["StringNotEquals"] = {"aws:SourceVpc": vpcs}
     if actions and networks:
-        yield IamStatement(sid="OwnNetworkOnly", effect="Deny", actions=actions, conditions=conditions)
+        yield IamStatement(sid=OWN_NETWORK_ONLY, effect="Deny", actions=actions, conditions=conditions)
 
 
 _BUCKET = ("s3:GetBucketAcl", "s3:GetBucketPolicyStatus", "s3:GetEncryptionConfiguration", "s3:ListBucket")

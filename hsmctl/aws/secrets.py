@@ -14,11 +14,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.aws.control_plane import pages
-from hsmctl.aws.errors import DENIED, IamDenial, aws_errors, overriding_policy
+from hsmctl.aws.denials import overriding_policy
+from hsmctl.aws.errors import DENIED, IamDenial, aws_errors
 from hsmctl.aws.secret_formats import password_in, with_password
 from hsmctl.base.command import AwsCommand, Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind, aws_source
+from hsmctl.base.secret_names import without_version
 from hsmctl.base.text_format import shell_word
 
 if TYPE_CHECKING:
@@ -114,6 +116,8 @@ class AwsPassword:
     def exists(self) -> bool:
         """Return whether the secret or parameter exists, without reading the password. Raises Denied."""
         if self._is_parameter:
+            with suppress(Denied):  # a role that may read the parameter need not be allowed to describe it
+                return self._describe_parameter(without_version(self._name)) is not None
             return self._call("GetParameter", Name=self._name) is not None
         description = self._call("DescribeSecret", SecretId=self._name)
         return description is not None and "DeletedDate" not in description
@@ -222,14 +226,19 @@ class AwsPassword:
             versions = self._list_parameters("GetParameterHistory", Name=name, MaxResults=50)
             return max(versions, key=lambda version: version["Version"], default={})
         with suppress(Denied):
-            filters = [{"Key": "Name", "Option": "Equals", "Values": [name]}]
-            if description := next(self._list_parameters("DescribeParameters", ParameterFilters=filters), None):
+            if description := self._describe_parameter(name):
                 return description
         why = (
             f"the KMS key of {self.says} cannot be read, so a new password would be encrypted with aws/ssm, which "
             "every principal of the account may use"
         )
         raise self._denial("GetParameterHistory", why)
+
+    def _describe_parameter(self, name: str) -> dict[str, Any] | None:
+        """Return what AWS lists about a parameter. A name without a folder may have been created with a slash."""
+        names = [name] if "/" in name else [name, f"/{name}"]
+        filters = [{"Key": "Name", "Option": "Equals", "Values": names}]
+        return next(self._list_parameters("DescribeParameters", ParameterFilters=filters), None)
 
     def _list_parameters(self, operation: str, **request: object) -> Iterator[dict[str, Any]]:
         for page in pages(lambda **token: self._call(operation, **request, **token) or {"Parameters": ()}):
@@ -298,6 +307,10 @@ class AwsPassword:
         A pending password is read only during a change, so its hint names the policy for saving.
         """
         what = f"{self._source.kind}:{operation} denied"
+        if self._other_region:  # only the search for a copy looks there, and it needs no password
+            return IamDenial(
+                what, why, "this policy lets your role look: " + Command("iam policy", "viewer", cluster=None)
+            )
         if operation in _READ_OPERATIONS and not self._pending:
             return PasswordDenial(what, why, f"{self._source.kind}:{self._name}")
         command = Command("iam policy", "viewer", cluster=None, options={"--sink": self._current.word})

@@ -18,6 +18,7 @@ from botocore import exceptions as boto
 from botocore.credentials import Credentials, ReadOnlyCredentials, RefreshableCredentials
 from botocore.session import Session
 
+from hsmctl.aws.denials import overriding_policy
 from hsmctl.aws.errors import (
     DENIED,
     EXPIRED,
@@ -27,7 +28,6 @@ from hsmctl.aws.errors import (
     aws_errors,
     convert_client_error,
     one_line,
-    overriding_policy,
 )
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.aws.profile_chain import ProfileChain

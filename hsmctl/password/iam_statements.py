@@ -8,6 +8,7 @@ parameters, whose names have a suffix, so those get statements too.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
 
 from hsmctl.aws.iam_policy import IamStatement, PolicyRole, PolicyScope
 from hsmctl.base.secret import PENDING_SUFFIX, REPLACED_SUFFIX, Source, SourceKind
@@ -15,6 +16,7 @@ from hsmctl.base.secret_names import without_version
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import every_variant, fill_cluster_name
 from hsmctl.host.rules.user import ADMIN_NAME, KMS_USER
+from hsmctl.password.same_place import names_of_copies
 
 _ROLES_READING_ALL = (PolicyRole.PROVISIONER, PolicyRole.KMS, PolicyRole.BREAK_GLASS)
 _SECRET_READ = ("secretsmanager:GetSecretValue",)
@@ -75,6 +77,34 @@ def password_statements(
     ):
         if resources:
             yield IamStatement(sid=sid, actions=actions, resources=resources)
+    if role is not PolicyRole.BACKUP:
+        configured = (source for settings in cluster_settings for source in settings.passwords.values())
+        yield from _statements_to_find_copies([*filter(None, read_sources), *configured], scope)
+
+
+def _statements_to_find_copies(sources: Sequence[Source], scope: PolicyScope) -> Iterator[IamStatement]:
+    """Yield what `recovery report` needs to see whether another region has a copy. None of it shows a password.
+
+    DescribeParameters has no resource-level permissions.
+    """
+    anywhere = replace(scope, region="*")
+    secret_arns = {
+        arn
+        for source in sources
+        if source.kind is SourceKind.SECRETS_MANAGER
+        for copy in names_of_copies(source, _region_in_arn(source))
+        for arn in _resource_arns(copy, anywhere)
+    }
+    if secret_arns:
+        actions = ("secretsmanager:DescribeSecret",)
+        yield IamStatement(sid="SecretsFind", actions=actions, resources=tuple(sorted(secret_arns)))
+    if any(source.kind is SourceKind.PARAMETER for source in sources):
+        yield IamStatement(sid="ParametersFind", actions=("ssm:DescribeParameters",))
+
+
+def _region_in_arn(source: Source) -> str:
+    """Return the region that a source names; empty if it has only a name."""
+    return "".join(source.aws_name.split(":")[3:4])
 
 
 def users_of_unknown_role(role: PolicyRole, context: Context) -> set[str]:

@@ -15,7 +15,7 @@ from typing import Any
 
 from hsmctl.access.client_checks import ClientChecks
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
-from hsmctl.aws.errors import names_control_policy
+from hsmctl.aws.denials import names_control_policy
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.evidence import Ok, Outcome

@@ -123,7 +123,11 @@ def test_a_policy_covers_exactly_the_named_secrets() -> None:
     def resources(role: PolicyRole) -> dict[str, tuple[str, ...]]:
         return {each.sid: each.resources for each in password_statements(role, PolicyScope(), context)}
 
-    assert resources(PolicyRole.VIEWER) == {"ParametersRead": ("arn:aws:ssm:*:*:parameter/app",)}
+    assert resources(PolicyRole.VIEWER) == {
+        "ParametersRead": ("arn:aws:ssm:*:*:parameter/app",),
+        "SecretsFind": ("arn:aws:secretsmanager:*:*:secret:hsm/admin-??????",),
+        "ParametersFind": ("*",),
+    }
     assert resources(PolicyRole.PROVISIONER)["SecretsSave"] == ("arn:aws:secretsmanager:*:*:secret:hsm/admin-??????",)
     assert "SecretsSave" not in resources(PolicyRole.KMS)
     assert not resources(PolicyRole.BACKUP)

@@ -256,8 +256,16 @@ def test_a_refusal_by_the_kms_key_gets_advice_about_the_key(message: str, about_
 )
 def test_a_policy_names_what_iam_compares(place: str, resources: tuple[str, ...]) -> None:
     context = replace(world.lab_context(), password=aws_source(place))
-    (statement,) = password_statements(PolicyRole.VIEWER, PolicyScope(), context)
-    assert statement.resources == resources
+    reading, _ = password_statements(PolicyRole.VIEWER, PolicyScope(), context)
+    assert reading.resources == resources
+
+
+def test_a_viewer_may_look_for_copies_of_an_admins_password_in_any_region_and_read_none() -> None:
+    passwords = {"admin": aws_source(f"secretsmanager:{SECRET_ARN}-a1B2c3"), "kmsuser": aws_source("ssm:/hsm/kms")}
+    context = replace(world.lab_context(), passwords=passwords)
+    secrets, parameters = password_statements(PolicyRole.VIEWER, PolicyScope(region="eu-west-1"), context)
+    assert (secrets.actions, parameters.actions) == (("secretsmanager:DescribeSecret",), ("ssm:DescribeParameters",))
+    assert "arn:aws:secretsmanager:*:*:secret:hsm/app-??????" in secrets.resources
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
 """The report names what is missing in order, and calls no region ready that it has not seen."""
 
+import re
 from dataclasses import replace
 from datetime import timedelta
 
@@ -37,6 +38,11 @@ class Secrets(dict):
         return self[name]
 
     get_parameter = describe_secret
+
+    def describe_parameters(self, **request):
+        if self.error == "AccessDeniedException":
+            raise ClientError({"Error": {"Code": self.error}}, "DescribeParameters")
+        return {"Parameters": [{"Name": name} for name in request["ParameterFilters"][0]["Values"] if name in self]}
 
 
 class TwoRegions(FakeAws):
@@ -171,6 +177,15 @@ def test_a_copy_that_iam_hides_is_only_a_warning(world):
     (finding,) = password_findings(world, "secretsmanager:hsm/admin")
     assert finding["level"] == "warn"
     assert "secretsmanager:DescribeSecret denied" in finding["says"]
+    assert re.search("hsmctl iam policy viewer(?! --s)", finding["fix"])
+
+
+def test_a_role_that_may_only_read_a_parameter_finds_its_copy(world):
+    world.aws.west.backup_list = (COPY,)
+    world.aws.west_secrets.error = "AccessDeniedException"
+    world.aws.west_secrets["/hsm/admin"] = {}
+    (finding,) = password_findings(world, "ssm:/hsm/admin")
+    assert finding["level"] == "ok"
 
 
 def test_the_own_region_cannot_take_over(world):

@@ -13,7 +13,7 @@ from itertools import pairwise
 
 from hsmctl.app.assumptions.result import Tested, denied_action, holds, not_tested, wrong
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.aws.errors import CONTROL_POLICY_HINT, names_control_policy
+from hsmctl.aws.denials import denial_hint, names_control_policy
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import AwsCommand, Command
 from hsmctl.base.errors import Conflict, Denied, Unreachable
@@ -202,4 +202,5 @@ def _describe_denials(denials: Sequence[Denied]) -> Tested:
         for who, actions in (("IAM", by_iam), ("a service control policy", by_organization))
         if actions
     ]
-    return Tested(FindingLevel.WARN, "; ".join(clauses), _POLICY if by_iam else CONTROL_POLICY_HINT)
+    hints = [denial_hint(error.why, _POLICY) for error in denials]
+    return Tested(FindingLevel.WARN, "; ".join(clauses), _POLICY if _POLICY in hints else hints[0])

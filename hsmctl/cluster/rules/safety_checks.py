@@ -15,6 +15,7 @@ from datetime import datetime, timedelta
 from itertools import product
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
+from hsmctl.aws.denials import denial_hint
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
@@ -164,10 +165,8 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
         fix="keep 2 ACTIVE HSMs in 2 AZs, or delete the key store",
     )
     if isinstance(stores, Failed):
-        unread = unreadable(base, stores)
-        return replace(
-            unread, fix="allow kms:DescribeCustomKeyStores in IAM: " + Command("iam policy", "scaler", cluster=None)
-        )
+        allow = "allow kms:DescribeCustomKeyStores in IAM: " + Command("iam policy", "scaler", cluster=None)
+        return replace(unreadable(base, stores), fix=denial_hint(stores.error.why, allow))
     linked_stores = [store for store in stores.value if store.cluster_id == cluster.cluster_id]
     stores_text = ", ".join(f"{store.name} is linked and {store.state}" for store in linked_stores)
     removes_only_inactive = bool(leaving.hsm_ids) and not leaving.takes_active(cluster)

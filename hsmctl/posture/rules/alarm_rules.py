@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.denials import denial_hint
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import RuleSeverity
@@ -166,7 +167,7 @@ def _judge_recipients(name: str, recipients: Sequence[Recipient]) -> PostureFind
         if recipient.unread:
             return unknown(
                 f"{name} notifies {recipient.arn}: {recipient.unread}",
-                fix=Command("iam policy", "auditor", cluster=None),
+                fix=denial_hint(recipient.unread, Command("iam policy", "auditor", cluster=None)),
             )
         return kept(f"{name} notifies {recipient.arn}")
 

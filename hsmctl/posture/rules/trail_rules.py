@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
+from hsmctl.aws.denials import denial_hint
 from hsmctl.base.command import Command
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.text_format import shell_word
@@ -76,7 +77,8 @@ def _judge_delivery(trail: Trail, facts: AccountFacts) -> PostureFinding:
     if trail.unread and is_foreign:
         return not_applicable(f"{name} covers {facts.region}; its status cannot be read from this account")
     if trail.unread:
-        return unknown(f"{name}: {trail.unread}", trail.name, Command("iam policy", "auditor", cluster=None))
+        hint = denial_hint(trail.unread, Command("iam policy", "auditor", cluster=None))
+        return unknown(f"{name}: {trail.unread}", trail.name, hint)
     if not trail.is_logging:
         return broken(f"{name} is not logging", trail.name, fix(f"cloudtrail start-logging --name {quoted_name}"))
     if not selects_changes(trail):

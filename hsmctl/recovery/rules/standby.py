@@ -174,9 +174,11 @@ def judge_passwords(home: str, standby: str | None, copied: Mapping[str, Outcome
         return
     whose = f"the {'passwords' if users[1:] else 'password'} of {list_names(users)}"
     says = f"{whose} can be read only in {home}"
+    fix = f"replicate each secret to {standby or 'the other region'}, or copy each parameter there under the same name"
     if errors := [outcome.error for outcome in copied.values() if isinstance(outcome, Failed)]:
         says = f"{whose} cannot be read while {home} is down, unless {standby} has a copy; {errors[0].what}"
-    fix = f"replicate each secret to {standby or 'the other region'}, or copy each parameter there under the same name"
+        if len(errors) == len(users):  # no copy is known to be missing
+            fix = errors[0].hint or fix
     yield RecoveryFinding(topic, WARN, says, fix, users)
 
 

@@ -13,6 +13,15 @@ from botocore.exceptions import ClientError
 from botocore.handlers import BUILTIN_HANDLERS
 
 _PREFIXES = {"cloudhsmv2": "cloudhsm", "service-quotas": "servicequotas"}
+_OTHER_ACTIONS = {
+    "s3:GetBucketEncryption": "s3:GetEncryptionConfiguration",
+    "s3:GetBucketLifecycleConfiguration": "s3:GetLifecycleConfiguration",
+    "s3:HeadBucket": "s3:ListBucket",
+    "s3:HeadObject": "s3:GetObject",
+    "s3:ListBuckets": "s3:ListAllMyBuckets",
+    "s3:ListObjectsV2": "s3:ListBucket",
+}
+"""The operations that IAM knows by another name."""
 
 
 class AttachedPolicies:
@@ -48,6 +57,7 @@ class AttachedPolicies:
     def _check(self, params, model, context, **_) -> None:
         service = model.service_model.service_name
         action = f"{_PREFIXES.get(service, service)}:{model.name}"
+        action = _OTHER_ACTIONS.get(action, action)
         name = params.get("SecretId") or params.get("Name", "")
         resource = ""
         start = f"arn:aws:{service}:{context['client_region']}:{self._account}"
