@@ -25,6 +25,7 @@ from hsmctl.base.command import Blank, Command, join_text
 from hsmctl.base.errors import AlreadyExists, Conflict, Denied, ExitCode, LoginBlocked, Partial, PinRefused, Unreachable
 from hsmctl.base.output_files import write_output
 from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import user_names
 from hsmctl.change.operations import Playbook, Runner, check_preconditions
 from hsmctl.change.playbook import Run, checked_by_step
 from hsmctl.change.rules.impact import Impact
@@ -357,6 +358,9 @@ class UpSteps(Service):
             raise Partial(what, why, Command("sync check", cluster=cluster.cluster_id))
         if not lists_keys:
             return {**check_results, KEYS_UNCHECKED: _one_hsm_warning(host, cluster)}
+        scope = report.evidence.key_scope
+        if owners := scope.open_users if scope else report.evidence.unlisted_owners:
+            return {**check_results, KEYS_UNCHECKED: f"the sync check did not list the keys of {user_names(owners)}"}
         return check_results
 
     def _absent_users(self, cluster: Cluster, host: str) -> list[str]:

@@ -16,7 +16,7 @@ FLAGS = Context(profile="prod", region=REGION)
 SAVED = replace(FLAGS, name="prod", read_only=True)
 SOURCE = replace(SAVED, clients=(ClientEntry(name="app1", source="10.0.0.9"),))
 HOST = replace(SAVED, clients=(ClientEntry(name="app1", exec=("false",)),))
-CODES = {"status --no-reach": 0, "sync check": 0, "key list": 2, "net explain": 2}
+CODES = {"status --no-reach": 0, "sync check": 6, "key list": 2, "net explain": 2}
 NEED_HOST = ("status --no-reach", "sync check", "key list")
 
 
@@ -28,14 +28,14 @@ NEED_HOST = ("status --no-reach", "sync check", "key list")
         (SAVED, ["net explain"], "config set clients.NAME.source INSTANCE"),
         (SOURCE, NEED_HOST, "hsmctl config setup"),
         (HOST, ["net explain"], "config set clients.app1.source INSTANCE"),
-        (HOST, ["sync check"], "config set user USER password "),
+        (HOST, ["sync check"], "config set passwords.crypto_user "),
         (HOST, ["key list"], "add a crypto user: hsmctl config setup"),
     ],
 )
 def test_the_next_setting_is_named(context, lines, advice) -> None:
     for line in lines:
         ran = hsmctl(World(), *line.split(), context=context)
-        assert advice in ran.err, line
+        assert advice in (ran.out if line == "sync check" else ran.err), line
         assert "module" not in ran.err
         assert ran.code == CODES[line], ran.out
 

@@ -45,3 +45,15 @@ def test_a_command_in_a_warning_ends_its_line(tmp_path: Path) -> None:
     ran = EmptyRegion(tmp_path).run(*UP, context=WITH_BILLING)
     lines = [line for line in ran.err.splitlines() if line.startswith("warning: crypto_users")]
     assert [line.endswith("crypto_users ''") for line in lines] == [True, True]  # in the plan and in the result
+
+
+def test_the_result_names_a_user_whose_keys_its_check_did_not_list(tmp_path: Path) -> None:
+    region = EmptyRegion(tmp_path)
+    assert "did not list" not in region.run(*UP).err
+    for users in region.consoles.cluster.users.values():
+        users["vendor"] = users[CONTEXT.user]
+    (cluster,) = region.plane.held.values()
+    region.plane.held[cluster.cluster_id] = replace(cluster, hsms=())
+    ran = region.run(*UP)
+    assert ran.code == 0, ran.err
+    assert "the sync check did not list the keys of vendor" in ran.err

@@ -179,14 +179,19 @@ class Operator:
             return ""
         ran = self.run(line.replace("REASON", "accepted"))
         if line.startswith(_READS):
-            return ran.out if ran.code else ""
+            return ran.out if ran.code and not only_lacks_a_listing(ran) else ""
         assert ran.code == ExitCode.OK, f"a step is refused\n{self.transcript}"
         self.scene.cloud.timeline.sleep(40 * MINUTE)
         return ""
 
     def _alarm(self):
         answers = [self.run(f"{check} orders") for check in _READS]
-        return next((ran.out for ran in answers if ran.code), "")
+        return next((ran.out for ran in answers if ran.code and not only_lacks_a_listing(ran)), "")
+
+
+def only_lacks_a_listing(ran):
+    """A check says that before and after any repair, until a password is stored or the settings do without it."""
+    return ran.code == ExitCode.PARTIAL and "Accept a comparison by count" in ran.out and "not listed" in ran.out
 
 
 @contextmanager

@@ -29,7 +29,8 @@ from hsmctl.status.periodic_sync import PeriodicSyncChecks
 
 pytestmark = pytest.mark.extended
 
-TEAM = replace(CONTEXT, state=SHARED.state)
+TEAM = replace(CONTEXT, state=SHARED.state, count_only_users=("crypto_user", "bob"))
+"""Each machine has the password of one user."""
 AS_BOB = replace(TEAM, user="bob")
 KEY = ReportedKey(reference="0x07", label="kek", check_value="0xaa", coverage="full", owners={"crypto_user": "full"})
 MISSING = replace(KEY, coverage="inconsistent")

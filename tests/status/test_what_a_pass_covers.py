@@ -48,12 +48,12 @@ def world(tmp_path):
     return LateCounts.at(tmp_path)
 
 
-@pytest.mark.parametrize(("minutes", "plain_code"), [(17, 6), (120, 0)])
-def test_counted_keys_need_the_count_of_every_hsm(world, minutes, plain_code):
+@pytest.mark.parametrize("minutes", [17, 120])
+def test_counted_keys_need_the_count_of_every_hsm(world, minutes):
     world.add_counted_user()
     world.silence = timedelta(minutes=minutes)
     plain = world.run("sync", "check")
-    assert plain.code == plain_code
+    assert plain.code == 6
     assert "The keys of batch were not checked" in plain.out
     assert world.run("sync", "check", "--require-keys").code == 6
     assert world.run("status", "--all").code != 0

@@ -21,6 +21,7 @@ from hsmctl.access.key_packages import KeyPackages
 from hsmctl.app.setup.dialog import ALL, MOST_LISTED, SetupQuestion
 from hsmctl.app.setup.draft import Draft, SetupInterview, title
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import Blank, Command, join_text
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Unreachable, UsageError, file_errors
 from hsmctl.base.marks import Mark
@@ -490,6 +491,7 @@ class HostSetup:
         """Report a cluster without a working host; otherwise save its CA and check that key operations work."""
         host = self.connected_host(cluster)
         if not host:
+            self._save_as_count_only(cluster)
             says = f"{title(cluster)} has no working client host, so its users and keys are only counted"
             self._conversation.omit(says, self._setup_command({"--host": HOST}))
             return
@@ -508,6 +510,24 @@ class HostSetup:
         for result in results:
             says = f"Key operations, which checks do not need, may fail on {result.host}: {result.says}"
             self._tell(Mark.ATTENTION, says, result.fix or "")
+
+    def _save_as_count_only(self, cluster: Cluster) -> None:
+        """Save that counts are enough for a cluster whose host the operator has skipped.
+
+        A missing option in a script is no decision to skip, and neither is a host that does not work.
+        """
+        conversation = self._conversation
+        if not conversation.dialog.can_ask or conversation.answers.hosts:
+            return
+        settings = {"count_only": "true"}
+        if host_names := self._connection.host_names(cluster):
+            own_names = self._hosts_of(cluster)
+            if not self.is_new(cluster) or {*own_names} & {*host_names}:
+                return
+            settings["clients"] = json.dumps(own_names)  # the context's hosts are those of other clusters
+        self._draft.save(
+            settings, own_section(self._draft.context, cluster, self._connection.account.describe_clusters)
+        )
 
     def _record_ca(self, cluster: Cluster, host: str) -> None:
         """Keep a copy of the host's CA file, if that CA has signed the cluster's certificate.

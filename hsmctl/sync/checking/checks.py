@@ -29,6 +29,7 @@ from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.fanout import run_within
+from hsmctl.base.settings.clients import client_hint
 from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER, set_token_cluster
 from hsmctl.base.time_limit import current_limit, end_of_limit, seconds_left
 from hsmctl.cluster.parked import ParkedClusters
@@ -51,6 +52,7 @@ from hsmctl.sync.checking.check_sources import (
 )
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.listing.key_listing import KeyListings
+from hsmctl.sync.listing.owner_passwords import typing_step
 from hsmctl.sync.replicas.each_hsm_check import ReplicaCliChecks
 from hsmctl.sync.replicas.replica_check import ReplicaChecks
 from hsmctl.sync.rules.advice.situation import READING_FAILED
@@ -59,8 +61,14 @@ from hsmctl.sync.rules.checking.baseline_journal import EXPLAINING_RECORDS, expl
 from hsmctl.sync.rules.checking.baseline_losses import observe_baseline
 from hsmctl.sync.rules.checking.history import history_scope, past_comparison, past_evidence, with_exit_code
 from hsmctl.sync.rules.checking.min_copies import tokens_to_count
-from hsmctl.sync.rules.checking.request import Requirements, SyncRequest
-from hsmctl.sync.rules.checking.required_keys import RequiredUsers, comparison_exit, offer_counting
+from hsmctl.sync.rules.checking.request import LAB_NODE, Requirements, SyncRequest
+from hsmctl.sync.rules.checking.required_keys import (
+    RequiredUsers,
+    comparison_exit,
+    find_gap,
+    offer_counting,
+    with_gap_step,
+)
 from hsmctl.sync.rules.checking.result import (
     ComparisonResult,
     EvidenceResult,
@@ -73,7 +81,7 @@ from hsmctl.sync.rules.checking.result import (
     with_other_tokens,
     with_requirements,
 )
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, NextStep, StepAction
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge_parked
 from hsmctl.sync.rules.replicas.comparison import Report, only_cluster
 from hsmctl.token.replicas import cluster_tokens
@@ -197,7 +205,10 @@ class SyncChecks(Service):
         requirements = request.requirements
         if requirements.listed_keys:  # beside other tokens, a cluster's keys are listed by its evidence alone
             is_left_to_evidence = sources.all_tokens and sources.levels and not request.reads_tokens
-            result = self._require_listed_keys(result, () if is_left_to_evidence else result.replicas)
+            replicas = () if is_left_to_evidence else result.replicas
+            result = with_listed_keys(result, self._required_by_cluster(replicas), awaits_copies=True)
+        elif requirements.every_owner and request.via == LAB_NODE:  # any other check leaves that to the evidence
+            result = with_listed_keys(result, self._required_by_cluster(result.replicas), awaits_copies=False)
         tokens = tokens_to_count(result.replicas, requirements.copies)
 
         def find_clusters() -> Sequence[Cluster]:
@@ -397,11 +408,10 @@ class SyncChecks(Service):
             request = replace(request, seconds=deadline - self.clock.monotonic())
         return self._complete(result, target, request, sources)
 
-    def _require_listed_keys(self, result: ComparisonResult, replicas: Sequence[Replica]) -> ComparisonResult:
-        """Apply `--require-keys` to a comparison, for the clusters to which these replicas belong."""
+    def _required_by_cluster(self, replicas: Sequence[Replica]) -> dict[str, RequiredUsers]:
+        """Return whose keys must be listed in each cluster to which these replicas belong."""
         cluster_ids = dict.fromkeys(replica.cluster_id for replica in replicas if replica.cluster_id)
-        required = {cluster_id: self._required_users(cluster_id) for cluster_id in cluster_ids}
-        return with_listed_keys(result, required)
+        return {cluster_id: self._required_users(cluster_id) for cluster_id in cluster_ids}
 
     def _required_users(self, cluster_id: str) -> RequiredUsers:
         """Return which crypto users must list their keys, and where the settings say so for this cluster."""
@@ -430,8 +440,10 @@ class SyncChecks(Service):
         try:
             for cluster in run_within(find_clusters, "AWS", clock=self.clock, deadline=deadline):
                 own_levels = levels_beside_tokens(self.connection.context_of(cluster), request, levels)
-                evidence = self._cluster_result(cluster, own_levels, request.client, request.requirements, deadline)
-                clusters.append(evidence)
+                requirements = request.requirements
+                if request.reads_tokens and EvidenceLevel.HOST not in own_levels:  # the token has listed the keys
+                    requirements = replace(requirements, every_owner=False)
+                clusters.append(self._cluster_result(cluster, own_levels, request.client, requirements, deadline))
         except HsmctlError as error:
             return with_clusters(result, clusters, error)
         return with_clusters(result, clusters, None)
@@ -457,7 +469,17 @@ class SyncChecks(Service):
             levels = default_levels(context)
         report = self._observe_cluster(cluster, levels, host, deadline)
         result = evidence_result(cluster, levels, report, requirements, required)
-        if result.report.problems and not (host or context.count_only or EvidenceLevel.HOST in default_levels(context)):
+        has_host = host or EvidenceLevel.HOST in default_levels(context)
+        if gap := find_gap(result.report):
+            step = None
+            if not has_host:
+                step = NextStep(StepAction.REPAIR, "", "To list them, " + client_hint(context, "host"), due=True)
+            elif EvidenceLevel.LOGIN in levels and not gap.steps:  # the settings name a user whom the cluster lacks
+                step = NextStep(StepAction.REPAIR, "", ADD_CRYPTO_USER, due=True)
+            elif not requirements.listed_keys:  # that option is for scheduled checks
+                step = typing_step(self.connection, report.evidence, required)
+            result = replace(result, report=with_gap_step(result.report, step)) if step else result
+        if result.report.problems and not (has_host or context.count_only):
             section = own_section(self.context, cluster, self.account.describe_clusters)
             result = replace(result, report=offer_counting(result.report, section))
         return result

@@ -16,7 +16,7 @@ from datetime import datetime
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
-from hsmctl.base.marks import Mark
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import (
     count_of_total,
@@ -178,6 +178,8 @@ class SyncReport:
     """Keys compared."""
     proved: int
     unproven: int
+    not_compared: int = 0
+    """How many of the unproven keys have no value that could be compared, such as a check value."""
     reasons: Mapping[str, int]
     """Why equal keys are not proved, with the number of keys for each reason; empty without --deep."""
     replicas: tuple[ReplicaRow, ...]
@@ -229,6 +231,7 @@ def comparison_document(result: ComparisonResult, aws_requests: int) -> SyncRepo
         keys=len(report.rows),
         proved=report.proved,
         unproven=report.unproven,
+        not_compared=len(report.uncompared),
         replicas=tuple(map(replica_row, report.readings)),
         differences=tuple(_difference_row(row, names) for row in report.differences),
         reasons=report.reasons,
@@ -375,6 +378,8 @@ def _lines(report: SyncReport, page: Page) -> Iterator[str]:
 def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
     """Yield the verdict, and the tables unless the check passed with nothing to point out."""
     mark = check_mark(report.verdict, report.exit)
+    if report.not_compared and mark.tone is Tone.GOOD:
+        mark = Mark.UNPROVEN
     yield f"{mark.glyph} {report.says}"
     has_details = report.differences or report.unsettled or report.scarce or report.baseline or report.reasons
     if report.exit == ExitCode.OK and not (has_details or page.wide):

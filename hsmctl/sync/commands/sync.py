@@ -28,12 +28,11 @@ from hsmctl.sync.commands.clusters_report import CLUSTERS, clusters_document
 from hsmctl.sync.commands.evidence_report import COVERAGE, coverage_document
 from hsmctl.sync.commands.replica_report import CHECK, comparison_document
 from hsmctl.sync.commands.typed_target import TypedTarget
-from hsmctl.sync.listing.owner_passwords import typing_hint
 from hsmctl.sync.rules.checking.baseline import make_baseline
 from hsmctl.sync.rules.checking.request import EACH_HSM, LAB_NODE, Requirements, SyncRequest
+from hsmctl.sync.rules.checking.required_keys import find_gap
 from hsmctl.sync.rules.checking.result import ComparisonResult, EvidenceResult
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.listing.key_scope import UnlistedReason
 from hsmctl.sync.rules.replicas.comparison import only_cluster
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.replica import inventories_of
@@ -82,8 +81,7 @@ _TOKENS_SKIPPED = "The context's tokens were not compared with each other; that 
 @click.option(
     "--require-keys",
     is_flag=True,
-    help="For scheduled checks: fail unless the keys of every crypto user were listed, except those in "
-    "count_only_users; keys that are being copied pass.",
+    help="For scheduled checks: keys that are being copied pass, and no other option excuses a user's keys.",
 )
 @click.option("--deep", is_flag=True, help="Verify each key cryptographically by using it once.")
 @click.option(
@@ -136,6 +134,9 @@ def check_sync(
     is "reported". A lab is checked in the same way; --via lab-node compares its HSMs one by one. If the context has
     several tokens, their keys are compared too.
 
+    The exit code is 6 if a crypto user's keys were not listed, unless the setting count_only_users or count_only, or
+    --via control or host, accepts that.
+
     Without --deep, keys are compared by the attributes and check values that HSMs report. With --deep each key signs,
     encrypts or decrypts a random number, which verifies it. HSMs log each use and may count it.
 
@@ -149,6 +150,7 @@ def check_sync(
         deep=deep,
         confirmed=yes,
         requirements=Requirements(
+            every_owner=via not in (EvidenceLevel.CONTROL, EvidenceLevel.HOST) and not names,
             listed_keys=require_keys,
             proved=bool(require),
             full_scope=bool(require_scope),
@@ -268,36 +270,10 @@ def _show_evidence(session: Session, result: EvidenceResult, request: SyncReques
         warnings=warnings,
         code=result.exit_code,
     )
-    if result.report.evidence.keys is None and request.via != EvidenceLevel.CONTROL:
+    is_explained = request.via == EvidenceLevel.CONTROL or find_gap(result.report)
+    if result.report.evidence.keys is None and not is_explained:
         _advise_setting(session, result)
-    elif not result.report.problems:
-        _advise_password(session, result)
-    if not request.requirements.listed_keys:  # that option is for scheduled checks
-        _advise_typing(session, result)
     return code
-
-
-def _advise_password(session: Session, result: EvidenceResult) -> None:
-    """Say how to cover the keys that a passing check has left out, unless the settings accept that."""
-    scope = result.report.evidence.key_scope
-    if scope and scope.fix:
-        session.out.advise(scope.fix)
-
-
-def _advise_typing(session: Session, result: EvidenceResult) -> None:
-    """After the advice to store a password, say that it can be typed instead."""
-    evidence = result.report.evidence
-    if result.report.problems or EvidenceLevel.LOGIN not in result.levels:
-        return
-    mfa_users = {user.name for user in evidence.users or () if user.mfa}
-    unlisted_users = evidence.key_scope.missing if evidence.key_scope else evidence.unlisted
-    owners = [
-        unlisted.user
-        for unlisted in unlisted_users
-        if unlisted.reason is UnlistedReason.NO_PASSWORD and not unlisted.accepted and unlisted.user not in mfa_users
-    ]
-    if owners:
-        session.out.advise(typing_hint(session.connection, evidence.cluster_id, owners))
 
 
 def _advise_setting(session: Session, result: EvidenceResult) -> None:
@@ -345,7 +321,7 @@ def _suggest_next_check(session: Session, result: ComparisonResult, request: Syn
     Keys that are still changing (`report.unsettled`) need only time, so the same check is suggested again.
     """
     report = result.report
-    # A gap is a finding of --require-keys: the keys of a required crypto user were not listed.
+    # A gap is a finding that the keys of a required crypto user were not listed.
     for gap in result.gaps:
         for step in gap.steps:
             session.out.advise(str(Fix(command=step.command, says=step.title or step.says)))

@@ -10,9 +10,14 @@ from collections.abc import Collection
 
 from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Command
+from hsmctl.base.secret import SourceKind
+from hsmctl.base.settings.hints import config_set_in
 from hsmctl.connection import Connection
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.password.places import PasswordPlaces
+from hsmctl.sync.rules.checking.required_keys import RequiredUsers, lacking_users, required_scope
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, NextStep, StepAction
+from hsmctl.sync.rules.listing.key_scope import UnlistedReason
 
 
 def password_command(connection: Connection, cluster_id: str, owners: Collection[str]) -> str:
@@ -44,11 +49,26 @@ def asks_only_for_repair(connection: Connection, cluster_id: str, owners: Collec
     return have_places and not _are_asked_for(connection, cluster_id, owners)
 
 
-def typing_hint(connection: Connection, cluster_id: str, owners: Collection[str]) -> str:
-    """Return how the operator can type the passwords of these users instead of storing them."""
-    if owners and _are_asked_for(connection, cluster_id, owners):
-        return "or type it, which a scheduled check cannot: " + _asking_check(cluster_id)
-    return "or give prompt as the place, and type it with --via login; a scheduled check cannot"
+def typing_step(connection: Connection, evidence: ClusterEvidence, required: RequiredUsers) -> NextStep | None:
+    """Return how the operator can type the passwords that a check has lacked; None if no password would help."""
+    cluster_id = evidence.cluster_id
+    owners = [
+        other.user
+        for other in lacking_users(required_scope(evidence), required)
+        if other.reason is UnlistedReason.NO_PASSWORD and other.user not in evidence.barred_owners
+    ]
+    if not owners:
+        return None
+    title = "Or type the password, which a scheduled check cannot"
+    unasked_owners = [owner for owner in owners if not _are_asked_for(connection, cluster_id, [owner])]
+    if not unasked_owners:
+        return NextStep(StepAction.CHECK, title, "", _asking_check(cluster_id), due=True)
+    places = connection.use(PasswordPlaces)
+    settings: dict[str, str] = {}
+    for owner in unasked_owners:
+        settings |= places.settings(cluster_id, required.section, owner, SourceKind.PROMPT)
+    command = config_set_in(required.section, settings)
+    return NextStep(StepAction.REPAIR, title, "Give prompt as the place, then add --via login.", command, due=True)
 
 
 def _are_asked_for(connection: Connection, cluster_id: str, owners: Collection[str]) -> bool:

@@ -43,8 +43,8 @@ from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica
 
-_MARKS = {cell: cell.mark for cell in Cell} | {Cell.UNPROVEN: Mark.REPORTED}
-"""The symbol of each cell state. A key that could be compared only by its metadata still gets a tick."""
+_MARKS = {cell: cell.mark for cell in Cell}
+"""The symbol of each cell state."""
 _CELL_LABELS = {Cell.UNPROVEN: "present", Cell.REPORTED: "same", Cell.PROVED: "verified", Cell.HEALING: "copying"}
 _OTHER_COLUMNS_WIDTH = 28
 """Width of the columns beside a replica's name and its chart."""

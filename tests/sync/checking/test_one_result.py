@@ -91,7 +91,7 @@ def test_a_check_with_fewer_passwords_counts_only_for_what_it_found(team, has_fa
     if has_fault:
         team.change_key()
     team.clock.sleep(MINUTE)
-    assert team.on("laptop", "sync check", passwords={}).code == code
+    assert team.on("laptop", "sync check", passwords={}).code == (code or 6)
     assert team.monitor(JOB).code == code
     assert "\nhsmctl_last_key_check_time_seconds" in (team.folder / "hsmctl.prom").read_text()
     assert team.report()["checks"] == 2
@@ -100,7 +100,7 @@ def test_a_check_with_fewer_passwords_counts_only_for_what_it_found(team, has_fa
 def test_a_new_owner_of_keys_ends_the_last_check_that_saw_enough(team):
     assert team.monitor(JOB).code == 0
     team.add_billing()
-    assert team.on("laptop", "sync check").code == 0
+    assert team.on("laptop", "sync check").code == 6
     assert team.monitor(JOB).code == 6
 
 

@@ -1,4 +1,4 @@
-"""`sync check --require-keys` fails when it is blind, and passes what settles by itself."""
+"""`sync check` fails when it is blind, and with `--require-keys` passes what settles by itself."""
 
 from dataclasses import replace
 
@@ -10,6 +10,7 @@ from support.world import CLUSTER, HSMS, World, lab_context
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.settings.entries import ClusterEntry
 
 CHECK = ("sync", "check")
 STRICT = (*CHECK, "--require-keys")
@@ -27,17 +28,54 @@ def test_every_fault_fails(world, fault):
     assert world.run(*STRICT).code != 0
 
 
-@pytest.mark.parametrize(
-    ("change", "options"),
-    [({"user": ""}, ()), ({"password": None}, ()), ({"clients": ()}, ()), ({}, ("--via", "host"))],
-)
-def test_a_check_that_lists_no_key_fails_only_with_the_option(world, change, options):
+@pytest.mark.parametrize("check", [CHECK, STRICT, (*CHECK, "--all-clusters")])
+@pytest.mark.parametrize("change", [{"user": ""}, {"password": None}, {"clients": ()}])
+def test_a_check_that_lists_no_key_fails(world, change, check):
     world.context = replace(world.context, **change)
-    assert world.run(*CHECK, *options).code == 0
-    ran = world.run(*STRICT, *options)
+    ran = world.run(*check)
     assert ran.code == 6
     assert "✓" not in ran.out
-    assert world.run(*STRICT, *options, "-o", "nagios").code == 1
+    assert "next: " in ran.out
+    assert world.run(*check, "-o", "nagios").code == 1
+
+
+@pytest.mark.parametrize("via", ["control", "host"])
+def test_a_check_that_is_to_list_no_key_fails_only_with_the_option(world, via):
+    assert world.run(*CHECK, "--via", via).code == 0
+    assert world.run(*STRICT, "--via", via).code == 6
+
+
+@pytest.mark.parametrize("setting", ["count_only_users", "retired_users"])
+def test_a_setting_excuses_the_only_user(world, setting):
+    section = ClusterEntry(**{setting: ("crypto_user",)})
+    world.context = replace(world.context, user="", password=None, cluster={CLUSTER: section})
+    for users in world.consoles.cluster.users.values():
+        users["crypto_user"] = replace(users["crypto_user"], failures=5 * (setting == "retired_users"))
+    assert world.run(*CHECK).code == 0
+
+
+def test_a_cluster_without_crypto_users_passes(world):
+    world.context = replace(world.context, password=None)
+    world.consoles.cluster.keys = ()
+    for users in world.consoles.cluster.users.values():
+        del users["crypto_user"]
+    assert world.run(*CHECK).code == 0
+
+
+def test_a_watch_without_a_password_passes_and_says_so(world):
+    world.context = replace(world.context, password=None)
+    ran = world.run("sync", "watch", "--count", "1")
+    assert ran.code == 0
+    assert "Keys were not listed" in ran.out
+
+
+def test_mfa_is_not_offered_typing(world):
+    world.context = replace(world.context, password=None)
+    for users in world.consoles.cluster.users.values():
+        users["crypto_user"] = replace(users["crypto_user"], mfa=True)
+    ran = world.run(*CHECK)
+    assert ran.code == 6
+    assert "type the password" not in ran.out
 
 
 def test_one_user_does_not_stand_in_for_another(world):
@@ -48,6 +86,7 @@ def test_one_user_does_not_stand_in_for_another(world):
     ran = world.run(*STRICT)
     assert ran.code == 6
     assert "ops were not listed" in ran.out
+    assert "next: add a crypto user" in ran.out
 
 
 def test_a_new_key_passes_until_it_is_overdue_also_on_fresh_runners(world):

@@ -1,5 +1,6 @@
 """Which passwords a sync check asks for, and how it offers typing."""
 
+import re
 from contextlib import contextmanager
 from dataclasses import replace
 
@@ -57,15 +58,18 @@ def test_a_check_of_keys_without_the_password_is_incomplete():
         assert keyboard.run("sync check orders --via login").code == ExitCode.PARTIAL
 
 
-def test_the_hint_names_the_check_that_asks():
+def test_the_step_of_typing_is_the_check_that_asks():
     with without_passwords(count_only_users=USERS[1:]) as keyboard:
-        assert "--via login" in keyboard.run("sync check orders").err
+        ran = keyboard.run("sync check orders")
+        assert ran.code == ExitCode.PARTIAL
+        (step,) = re.findall("next: hsmctl (sync check .*)", ran.out)
+        assert keyboard.run(step).code == ExitCode.OK
 
 
-def test_the_hint_offers_prompt_for_another_owner_but_not_to_a_scheduled_check():
+def test_another_owner_is_offered_prompt_but_not_by_a_scheduled_check():
     with without_passwords(password=PROMPT) as keyboard:
-        assert "prompt as the place" in keyboard.run("sync check orders").err
-        assert "prompt" not in keyboard.run("sync check orders --require-keys").err
+        assert f"passwords.{PAY} prompt" in keyboard.run("sync check orders").out
+        assert "prompt" not in keyboard.run("sync check orders --require-keys").out
 
 
 @pytest.mark.parametrize(("password", "is_required"), [(None, False), (PROMPT, True)])

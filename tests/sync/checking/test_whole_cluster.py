@@ -83,9 +83,10 @@ def test_a_stored_password_is_enough_to_find_a_key_of_another_user(world):
 
 def test_a_check_says_whose_keys_it_leaves_out(world):
     ran = world.run("sync check", world.context())
-    assert ran.code == 0
-    assert "in the 2 listed keys, on 3 HSMs. The keys of payments were only counted." in ran.out
-    assert "config set passwords.payments" in ran.err
+    assert ran.code == 6
+    assert "config set passwords.payments" in ran.out
+    accepted = world.run("sync check", world.context(count_only_users=("payments",)))
+    assert "in the 2 listed keys, on 3 HSMs. The keys of payments were only counted." in accepted.out
     assert "of payments" in world.run("sync history -o json", world.context()).out
     assert "all 3 keys of 2 crypto users" in world.run("sync check", world.context("payments")).out
 
@@ -115,6 +116,28 @@ def test_required_keys_fail_for_a_user_who_is_neither_listed_nor_accepted(world,
     assert "config set" not in accepted.err
     world.clock.sleep(300)
     assert world.run(line, world.context("payments")).code == 0
+
+
+@pytest.mark.parametrize("options", ["--all-clusters", "--via login", "--client app1", "--min-copies 1"])
+def test_no_option_excuses_a_user_unless_it_reads_less(world, options):
+    assert world.run(f"sync check {options}", world.context()).code == 6
+    assert world.run(f"sync check {options}", world.context("payments")).code == 0
+
+
+def test_the_hsms_of_the_lab_need_every_user_too(world):
+    assert world.run("sync check --via lab-node", world.lab_context()).code == 6
+    assert world.run("sync check --via lab-node", world.lab_context("payments")).code == 0
+    named_hsms = " ".join(f"--replica {hsm_id}" for hsm_id in HSMS)
+    assert world.run(f"sync check {named_hsms}", world.lab_context()).code == 0
+
+
+@pytest.mark.parametrize("line", ["status --all", "sync watch --count 1"])
+def test_the_monitors_pass_and_say_whose_keys_they_leave_out(world, line):
+    ran = world.run(line, world.context())
+    findings = world.run(f"{line} -o json", world.context()).out
+    assert "not listed, and the setting" not in findings
+    assert "payments" in ran.out
+    assert ran.code == world.run(line, world.context("payments")).code
 
 
 def test_a_user_need_not_be_listed_if_counts_show_no_other_keys(world):
@@ -169,6 +192,7 @@ def test_each_hsm_is_read_as_every_user_that_can_log_in(world, monkeypatch):
     context = world.context("payments")
     assert "all 3 keys of 2 crypto users" in world.run("sync check --via each-hsm", context).out
     assert world.run("sync check --via each-hsm --require-keys", world.context()).code == 6
+    assert world.run("sync check --via each-hsm", world.context()).code == 6
     stored_password(world.folder, "payments", "outdated")
     world.consoles.cluster.attempts.clear()
     world.consoles.cluster.gate = FileBreaker(world.folder, world.clock).gate

@@ -107,7 +107,8 @@ def test_the_printed_dismissal_ends_it():
         assert scene.run("sync check orders").code == ExitCode.NO
         (dismissal,) = re.findall("hsmctl (sync dismiss .*)", scene.run("status orders").out)
         assert scene.run(dismissal).code == ExitCode.OK
-        assert scene.run("sync check orders").code == ExitCode.OK
+        findings = scene.run("sync check orders -o json").document["data"]["findings"]
+        assert [finding["cause"] for finding in findings] == ["not listed"]
         assert scene.run("status orders").code == ExitCode.OK
 
 

@@ -282,3 +282,15 @@ def test_aws_that_never_answers_is_given_up_at_the_deadline() -> None:
     forever.set()
     assert ran.code == ExitCode.UNKNOWN
     assert "AWS: timed out" in ran.err
+
+
+def test_values_that_were_not_compared_are_counted_and_get_no_tick() -> None:
+    first, *others = seed_keys()
+    world = World(keys=[replace(first, material=None), *others])
+    check = ("sync", "check", "--via", "lab-node")
+    ran = hsmctl(world, *check)
+    assert ran.code == 0
+    assert "The value of 1 key could not be compared" in ran.out
+    assert "✓" not in ran.out
+    assert hsmctl(world, *check, "-o", "json").document["data"]["not_compared"] == 1
+    assert "could not be compared" not in hsmctl(world, "sync", "check", "--replica", HSMS[0]).out

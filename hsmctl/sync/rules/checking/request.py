@@ -22,8 +22,10 @@ EACH_HSM = "each-hsm"
 class Requirements:
     """What a check must show besides equal keys."""
 
+    every_owner: bool = False
+    """Whether the keys of every crypto user must have been listed, as `sync check` demands unless told to read less."""
     listed_keys: bool = False
-    """Whether the keys of every crypto user must have been listed; keys that are being copied then pass."""
+    """The same demand by --require-keys, whatever is read; keys that are being copied then pass."""
     proved: bool = False
     """Whether every key must have been verified cryptographically."""
     full_scope: bool = False
@@ -38,7 +40,7 @@ class Requirements:
 
 @dataclass(frozen=True, kw_only=True)
 class SyncRequest:
-    """The options of one check; the defaults are those of a plain `sync check`."""
+    """The options of one check; the defaults are those of `sync watch` and the screens."""
 
     via: str | None = None
     """What to read; None for the default. `control` asks only AWS, `host` also a client host without a login, and

@@ -1,12 +1,11 @@
-"""The rules of `sync check --require-keys`, the option for scheduled checks.
+"""Says whose keys `sync check` must have listed to pass, and what `--require-keys` changes.
 
 Each crypto user can list only the keys that they own or share, so the keys of users who do not log in show only in
-CloudWatch's counts.
+CloudWatch's counts. The check fails unless every crypto user's keys were listed, apart from *accepted* users, whose
+keys may be compared by count alone (`kmsuser` and the settings `count_only_users` and `retired_users`).
 
-The option changes the exit code in two directions. It is stricter about scope: the check fails unless every crypto
-user's keys were listed, apart from *accepted* users, whose keys may be compared by count alone (`kmsuser` and the
-setting `count_only_users`). It is more lenient about time: keys that are being copied and HSMs that are joining pass,
-so that a busy cluster raises no false alarm.
+`--require-keys`, the option for scheduled checks, keeps that demand even if `--via` reads less. It is more lenient
+about time: keys that are being copied and HSMs that are joining pass, so that a busy cluster raises no false alarm.
 
 A *gap* is a finding that says whose keys were not listed.
 """
@@ -27,6 +26,7 @@ from hsmctl.state.rules.observation import COUNTED_KEYS, NEVER, UNATTRIBUTED_KEY
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     NO_COUNTS,
+    ClusterEvidence,
     EvidenceKind,
     EvidenceLevel,
     NextStep,
@@ -36,10 +36,12 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
-from hsmctl.sync.rules.listing.key_scope import KeyScope
+from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedUser
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.verdict import SyncVerdict
 
+NOT_LISTED = "not listed"
+"""The cause of a gap."""
 _LIMIT_OF_COUNTS = "Counts show a key that an HSM lacks, but not one that differs."
 
 
@@ -123,7 +125,7 @@ def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> SyncFinding 
     """
     listed_by = scope.listed_by if scope else ()
     if named_users := unaccepted_users(required.named, listed_by):
-        return _gap_finding(f"The keys of {user_names(named_users)} were not listed")
+        return _gap_finding(f"The keys of {user_names(named_users)} were not listed", _gap_steps(scope, required))
     if scope is None:
         return _gap_finding("No keys were listed, because no crypto user logged in")
     if scope.is_enough:
@@ -133,43 +135,74 @@ def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> SyncFinding 
     for unlisted_user in scope.unlisted:
         if unlisted_user.user in listed_by:
             return _gap_finding(f"The listing of {unlisted_user.user} is incomplete: {unlisted_user.why}")
-    users = [unlisted_user.user for unlisted_user in scope.missing]
-    fixes = [
-        Fix.from_hint(unlisted_user.fix)
-        for unlisted_user in scope.unlisted
-        if unlisted_user.user == users[0] and unlisted_user.fix
-    ]
-    steps = [NextStep(StepAction.REPAIR, "", fix.says, fix.command, due=True) for fix in fixes]
-    accept = accept_command(users, required.section)
-    steps.append(NextStep(StepAction.REPAIR, "Accept a comparison by count", _LIMIT_OF_COUNTS, accept, due=True))
-    return replace(_gap_finding(why_unaccepted(users)), steps=tuple(steps))
+    return _gap_finding(why_unaccepted([other.user for other in scope.missing]), _gap_steps(scope, required))
 
 
-def _gap_finding(says: str) -> SyncFinding:
+def required_scope(evidence: ClusterEvidence) -> KeyScope | None:
+    """Return whose keys were listed. If nobody logged in and a user is not accepted, an empty scope names the users."""
+    if evidence.keys is None and any(not other.accepted for other in evidence.unlisted):
+        return KeyScope.of(0, (), evidence.unlisted, None)
+    return evidence.key_scope
+
+
+def lacking_users(scope: KeyScope | None, required: RequiredUsers) -> list[UnlistedUser]:
+    """Return the cluster's users who had to list their keys, and did not."""
+    if scope is None:
+        return []
+    return [other for other in scope.unlisted or () if other in scope.missing or other.user in required.named]
+
+
+def _gap_steps(scope: KeyScope | None, required: RequiredUsers) -> tuple[NextStep, ...]:
+    """Return the step that lists the keys of the first lacking user, and then the one that accepts counts for all."""
+    users = lacking_users(scope, required)
+    if not users:
+        return ()
+    accept = accept_command([other.user for other in users], required.section)
+    accept_step = NextStep(StepAction.REPAIR, "Accept a comparison by count", _LIMIT_OF_COUNTS, accept, due=True)
+    if fix := Fix.from_hint(users[0].fix):
+        return NextStep(StepAction.REPAIR, "", fix.says, fix.command, due=True), accept_step
+    return (accept_step,)
+
+
+def find_gap(report: CoverageReport) -> SyncFinding | None:
+    """Return the report's finding that required keys were not listed; None if it has none."""
+    return next((finding for finding in report.findings if finding.cause == NOT_LISTED), None)
+
+
+def with_gap_step(report: CoverageReport, step: NextStep) -> CoverageReport:
+    """Return the report with one more way to list the keys of its gap, before the step that accepts counts."""
+    findings = (
+        replace(finding, steps=(*finding.steps[:-1], step, *finding.steps[-1:]))
+        if finding.cause == NOT_LISTED
+        else finding
+        for finding in report.findings
+    )
+    return replace(report, findings=tuple(findings))
+
+
+def _gap_finding(says: str, steps: tuple[NextStep, ...] = ()) -> SyncFinding:
     """Return a finding that something could not be checked (UNSEEN) for lack of a crypto user's login.
 
     The level LOGIN serves both as the name of what the finding is about, and as its source.
     """
     level = EvidenceLevel.LOGIN
-    return SyncFinding(EvidenceKind.CONNECTION, level, says, SyncSeverity.UNSEEN, level, headline=says)
+    kind, severity = EvidenceKind.CONNECTION, SyncSeverity.UNSEEN
+    return SyncFinding(kind, level, says, severity, level, headline=says, cause=NOT_LISTED, steps=steps)
 
 
 def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageReport:
     """Return the report as incomplete if required keys were not listed. One that fails anyway is unchanged.
 
-    Nothing has to be listed if all keys may be compared by count. Those keys need the count of every HSM that is not
-    new. If nobody logged in and a user is not accepted, an empty scope stands in, so that the finding can name users.
+    Nothing has to be listed if the cluster has no crypto user, or all keys may be compared by count. Those keys need
+    the count of every HSM that is not new.
     """
     evidence = report.evidence
     if required.is_only_counted or evidence.needs_no_login or report.postponed_by:
         return report
-    scope = evidence.key_scope
-    if scope is None and any(not other.accepted for other in evidence.unlisted):
-        scope = KeyScope.of(0, (), evidence.unlisted, None)
-    gap = listing_gap(scope, required)
-    if settled_exit(report) is not ExitCode.OK:
+    has_no_owner = evidence.users is not None and not any(user.may_own_keys for user in evidence.users)
+    if has_no_owner or settled_exit(report) is not ExitCode.OK:
         return report
-    if gap:
+    if gap := listing_gap(required_scope(evidence), required):
         return replace(report, findings=(gap, *report.findings), verdict=SyncVerdict.INCOMPLETE)
     for note in report.findings:
         if note.cause == NO_COUNTS:

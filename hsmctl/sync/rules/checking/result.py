@@ -76,7 +76,7 @@ class ComparisonResult:
     vanished: tuple[SyncFinding, ...] = ()
     """The keys and users that had a problem earlier, and are now gone without a logged deletion."""
     gaps: tuple[SyncFinding, ...] = ()
-    """Why the keys that were listed are not enough for --require-keys."""
+    """Why the keys that were listed are not enough."""
     scarce: tuple[ScarceKey, ...] = ()
     """The keys with fewer copies than --min-copies demands."""
     baseline: BaselineChanges | None = None
@@ -131,9 +131,9 @@ def evidence_result(
     leaves_problem = settled_exit(report) is not ExitCode.OK or has_sync_problem(report.unresolved, required)
     if report.parking:  # a parked cluster has no HSM, so no keys to list
         requirements = Requirements()
-    if requirements.listed_keys:
+    if requirements.every_owner or requirements.listed_keys:
         report = require_keys(report, required)
-        code = settled_exit(report)
+        code = settled_exit(report) if requirements.listed_keys else report.exit_code
     if requirements.full_scope and not report.full_scope and code is ExitCode.OK:
         level = EvidenceLevel.LOGIN
         steps = _steps_to_full_scope(report, required)
@@ -189,14 +189,18 @@ def comparison_result(report: Report, vanished: Sequence[SyncFinding] = ()) -> C
     return replace(result, verdict=SyncVerdict.INCOMPLETE, says=vanished[0].sentence, exit_code=ExitCode.PARTIAL)
 
 
-def with_listed_keys(result: ComparisonResult, required: Mapping[str, RequiredUsers]) -> ComparisonResult:
-    """Return the result under --require-keys. `required` says, by cluster id, whose keys must be listed.
+def with_listed_keys(
+    result: ComparisonResult, required: Mapping[str, RequiredUsers], *, awaits_copies: bool
+) -> ComparisonResult:
+    """Return a result that passes as PARTIAL if a cluster has a *gap*, a finding that required keys were not listed.
 
-    Keys that are being copied and HSMs that are joining no longer fail the check, unless a key or user has vanished. A
-    check that then passes becomes PARTIAL if a cluster has a *gap*, a finding that required keys were not listed.
+    Args:
+        required: By cluster id, whose keys must be listed.
+        awaits_copies: Whether keys that are being copied and HSMs that are joining pass, as under --require-keys. They
+            do not if a key or user has vanished.
     """
     report = result.report
-    code = result.exit_code if result.vanished else comparison_exit(report)
+    code = comparison_exit(report) if awaits_copies and not result.vanished else result.exit_code
     findings = (listing_gap(report.key_scopes.get(cluster_id), users) for cluster_id, users in required.items())
     gaps = tuple(filter(None, findings))
     if code is not ExitCode.OK or not gaps:

@@ -151,6 +151,8 @@ class CoverageReport:
         """Return the verdict with the worst problem; without problems, the headline and which keys were not listed."""
         if self.problems:
             return f"{self.verdict}: {self.headline}"
+        if self.evidence.keys is None and not self.parking:
+            return f"{self.headline}. {self.not_checked.removesuffix('.')}"
         if others := self._other_keys:
             return f"{self.headline}. {others.removesuffix('.')}"
         return self.headline

@@ -186,6 +186,13 @@ class Report:
         return tuple(row for row in self.rows if row.worst in UNSETTLED)
 
     @property
+    def uncompared(self) -> tuple[ComparedKey, ...]:
+        """The keys of which only name, type and attributes were compared; none if only one replica was read."""
+        if len(self.readings) - len(self.unreadable) < 2:
+            return ()
+        return tuple(row for row in self.rows if row.worst is Cell.UNPROVEN)
+
+    @property
     def unreadable(self) -> tuple[Reading, ...]:
         """Return the replicas that could not be read."""
         return tuple(reading for reading in self.readings if isinstance(reading.outcome, Failed))
@@ -216,6 +223,10 @@ class Report:
         sentence that says so. The sentence names the cluster, unless all replicas belong to it.
         """
         sentences = [self._verdict_words]
+        if self.verdict is SyncVerdict.NO_DIFFERENCE_SEEN and (count := len(self.uncompared)):
+            sentences.append(
+                f"The {'value' if count == 1 else 'values'} of {_key_count_text(count)} could not be compared"
+            )
         for cluster_id, scope in self.key_scopes.items():
             if not scope.complete and self._cluster_scope is None:
                 sentences.append(f"{cluster_id}: {scope.line}")
