@@ -33,7 +33,10 @@ def run(tmp_path):
             (programs / name).write_text(f"#!/bin/sh\n{body}\n")
             (programs / name).chmod(0o700)
         environ = {"PATH": str(programs), "PYTHON": sys.executable, **variables}
-        return subprocess.run([tmp_path / "scripts" / script], env=environ, capture_output=True, text=True, check=False)
+        name, *arguments = script.split()
+        return subprocess.run(
+            [tmp_path / "scripts" / name, *arguments], env=environ, capture_output=True, text=True, check=False
+        )
 
     return run_script
 
@@ -75,11 +78,40 @@ def test_root_needs_no_sudo(run):
     ],
 )
 def test_what_cannot_be_installed_is_named(run, stand_ins, advice):
-    ran = run("setup", stand_ins)
+    ran = run("setup lab", stand_ins)
     assert ran.returncode == 1
     assert f"{advice}\n" in ran.stderr
     assert "HSMCTL_SOFTHSM" in ran.stderr
     assert "ran " not in ran.stderr
+
+
+@pytest.mark.parametrize(
+    ("script", "stand_ins", "says"),
+    [
+        ("setup", {"uname": "echo Darwin"}, ""),
+        ("setup aws", {"apt-get": APT, "sudo": SUDO}, ""),
+        ("setup", {"dnf": ""}, "dnf install softhsm"),
+        ("setup", {"apt-get": APT, "sudo": "exit 1"}, "apt-get install softhsm2"),
+    ],
+)
+def test_hsmctl_is_installed_without_softhsm(run, script, stand_ins, says):
+    ran = run(script, {"python": 'echo "$*"', **stand_ins})
+    assert ran.returncode == 0, ran.stderr
+    assert " -e .\n" in ran.stdout
+    assert says in ran.stderr
+    assert ("softhsm" in ran.stderr) is bool(says)
+
+
+def test_with_softhsm_the_lab_is_installed_too(run):
+    assert " -e .[lab]\n" in run("setup", {"python": 'echo "$*"', "apt-get": APT, "sudo": SUDO}).stdout
+
+
+def test_on_macos_the_tests_say_in_one_line_what_to_do_and_install_nothing(run):
+    ran = run("test", {"uname": "echo Darwin", "python": "echo ran"})
+    (line,) = ran.stderr.splitlines()
+    assert (ran.returncode, ran.stdout) == (1, "")
+    command = line.partition("run: ")[2].replace("scripts/test", "scripts/demo")
+    assert f"\n{command}\n" in (ROOT / "hsmctl/manual/installation.md").read_text()
 
 
 def test_nothing_is_installed_for_a_wrong_path_of_softhsm(run):

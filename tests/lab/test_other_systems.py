@@ -21,6 +21,16 @@ def test_the_lab_refuses_macos(monkeypatch: pytest.MonkeyPatch) -> None:
         check_machine()
 
 
+def test_on_macos_lab_up_says_in_one_line_what_to_do_and_starts_nothing(tmp_path):
+    code = "import sys; from hsmctl.__main__ import main; sys.platform = 'darwin'; main()"
+    environ = {"HOME": str(tmp_path), "HSMCTL_LAB_HOME": str(tmp_path / "lab")}
+    command = [sys.executable, "-c", code, "lab", "up"]
+    ran = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
+    assert ran.stderr == "hsmctl: the lab needs Linux: run it in a container, as in: hsmctl help installation\n"
+    assert ran.returncode == 5
+    assert not (tmp_path / "lab").exists()
+
+
 def test_missing_softhsm_names_the_variable_and_the_package_of_red_hat(tmp_path, monkeypatch):
     (tmp_path / "dnf").touch(mode=0o700)
     monkeypatch.setenv("PATH", str(tmp_path))

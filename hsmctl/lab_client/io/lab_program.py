@@ -15,7 +15,7 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Any, Self
 
-from hsmctl.base.errors import ExitCode, HsmctlError, restore_error
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, restore_error
 from hsmctl.base.stopped_lab import is_stopped
 from hsmctl.connection import Connection
 from hsmctl.lab_client.values import (
@@ -48,8 +48,10 @@ class LabProgram:
         """Start or repair the lab; returns its status. Clusters are created afterwards, through AWS's interface.
 
         Raises:
-            Conflict: a lab with other options exists in this folder.
+            Conflict: this is not Linux, or a lab with other options exists in this folder.
         """
+        if sys.platform != "linux":  # here, because the lab's program may not even load there
+            raise Conflict("the lab needs Linux", "run it in a container, as in: hsmctl help installation")
         option_arguments = [f"--{name.replace('_', '-')}={value}" for name, value in asdict(options).items()]
         return _parse_status(self._run("start", *option_arguments))
 
