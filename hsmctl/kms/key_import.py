@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
@@ -29,7 +29,7 @@ from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
 from hsmctl.kms.expiry_notes import ExpiryNotes
 from hsmctl.kms.io.keys import AwsKmsKeys, ImportParameters
-from hsmctl.kms.keys import KEY_ID, KmsKeys, check_state, key_id_of, wait_step
+from hsmctl.kms.keys import KEY_ID, STALE_ANSWER_TIMEOUT, KmsKeys, check_state, key_id_of, wait_step
 from hsmctl.kms.rules.actions import KmsAction
 from hsmctl.kms.rules.importable import can_be_wrapped, check_expiry, key_spec, key_usage
 from hsmctl.kms.rules.key import SYMMETRIC, KmsKey, KmsKeyInputs, KmsKeyState, KmsOrigin, NewKmsKey
@@ -54,6 +54,7 @@ _WRAPPING_KEY_TEMPLATE: Mapping[str, Value] = {
     "verify": False,
 }
 """The PKCS#11 template of an RSA (key type 0) public key (class 2) that can only wrap."""
+_ROUNDING = timedelta(minutes=1)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -141,7 +142,7 @@ class KmsImport(Service):
     def plan_import_into(self, source: ImportSource, target: KmsKey, expires: datetime | None) -> Plan:
         """Plan to import the source key into an existing KMS key.
 
-        If that key has had material before, KMS accepts only the same material again. Raises Conflict if the origin,
+        If that key has had material before, KMS accepts only such material again. Raises Conflict if the origin,
         type or state of the KMS key does not allow the import.
         """
         if (target.origin, target.spec) != (KmsOrigin.IMPORTED, key_spec(source.key)):
@@ -210,9 +211,27 @@ class KmsImport(Service):
         yield from when_visible(send, step, earlier_results)
         plain_id = key_id.rpartition("/")[2]
         self.journal.append(IMPORT_RECORD, {**key_inputs(key), KEY_ID: plain_id, "source_cluster": inputs.realm})
+        ends = (yield from self._read_expiry(key_id, expires)) if inputs.kms_key_id else expires
         name = inputs.kms_alias or plain_id
-        self.use(ExpiryNotes).note_import(plain_id, name, expires, uri_of(key.identity), inputs.realm)
-        return {"expires": instant(expires) if expires else "never"}
+        self.use(ExpiryNotes).note_import(plain_id, name, ends, uri_of(key.identity), inputs.realm)
+        results = {"expires": instant(ends) if ends else "never"}
+        if _is_earlier(ends, expires):
+            results["other_material"] = "the KMS key stops working then, unless you renew its other material too"
+        return results
+
+    def _read_expiry(self, key_id: str, sent: datetime | None) -> Wait[datetime | None]:
+        """Return when an existing KMS key stops working, after an import with the expiry `sent`.
+
+        A key that was rotated has several materials, and KMS shows the earliest expiry. For some seconds it may also
+        still show the one from before the import.
+        """
+        deadline = self.clock.monotonic() + STALE_ANSWER_TIMEOUT.total_seconds()
+        while (key := self.use(AwsKmsKeys).describe(key_id)) and _is_earlier(key.expires, sent):
+            if self.clock.monotonic() >= deadline:
+                return key.expires
+            yield "waiting until KMS shows the new expiry"
+            self.clock.sleep(self.connection.poll_interval)
+        return sent
 
     def _wrap_key(
         self, replica: Replica, token: Token, key: Key, parameters: ImportParameters, hash_name: str
@@ -277,6 +296,11 @@ def _import_steps(source: ImportSource, expires: datetime | None, key_id: str | 
         permissions=("kms:GetPublicKey",),
     )
     return import_step, wait_step(KmsKeyState.ENABLED, key_id), *((check_step,) if source.public else ())
+
+
+def _is_earlier(shown: datetime | None, sent: datetime | None) -> bool:
+    """Return whether KMS shows an earlier expiry than it was given, beyond rounding. None is never."""
+    return shown is not None and (sent is None or shown < sent - _ROUNDING)
 
 
 def _warnings(key: Key, expires: datetime | None) -> Iterator[str]:

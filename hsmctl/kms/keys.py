@@ -44,8 +44,8 @@ KEY_ID = "kms_key_id"
 _UNUSABLE_CHECK = "kms-key-unusable"
 _VISIBILITY_TIMEOUT = timedelta(minutes=5)
 """How long to wait until KMS shows a change; its answers are eventually consistent."""
-_STALE_REFUSAL_TIMEOUT = timedelta(seconds=20)
-"""How long a refusal is retried for an existing key, whose state an earlier command may just have changed."""
+STALE_ANSWER_TIMEOUT = timedelta(seconds=20)
+"""How long an answer about an existing key may be out of date, because the key has just been changed."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -224,7 +224,7 @@ class KmsKeys(Service):
         """
         deadline = (
             self.clock.monotonic()
-            + (_VISIBILITY_TIMEOUT if KEY_ID in earlier_results else _STALE_REFUSAL_TIMEOUT).total_seconds()
+            + (_VISIBILITY_TIMEOUT if KEY_ID in earlier_results else STALE_ANSWER_TIMEOUT).total_seconds()
         )
         while True:
             try:

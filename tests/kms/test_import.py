@@ -69,6 +69,26 @@ def test_an_aes_key_arrives_unseen_expires_and_is_renewed_only_by_itself(world, 
     assert "kek was imported into KMS key" in world.run("key delete kek --now x --dry-run").out
 
 
+@pytest.mark.parametrize(("old_answers", "days"), [(0, 90), (1, 90), (10_000, 20)])
+def test_a_renewal_prints_the_expiry_that_kms_reports(world, token, old_answers, days):
+    """KMS shows the old expiry for a moment, or for good if the key has other material that expires then."""
+    label = f"renewed-{old_answers}"
+    generate(token, label)
+    world.run(f"kms key import --from {label} --alias archive --expires 20d")
+    now = world.clock.now()
+    old = world.client.describe_key(KeyId="alias/archive")["KeyMetadata"]["ValidTo"]
+    left = iter(range(old_answers))
+
+    def show_old_expiry(parsed, **_):
+        if parsed["KeyMetadata"]["ValidTo"] != old and next(left, None) is not None:
+            parsed["KeyMetadata"]["ValidTo"] = old
+
+    world.client.meta.events.register("after-call.kms.DescribeKey", show_old_expiry)
+    printed = world.run(f"kms key import --from {label} --into archive --expires 90d").out.partition("Done")[2]
+    assert f"{now + timedelta(days):%Y-%m-%d}" in printed
+    assert ("renew its other material" in printed) is (days == 20)
+
+
 def test_kms_decrypts_what_the_token_encrypted_with_an_rsa_key(world, token):
     pair = generate(token, "rsa", KeyKind.RSA, "2048", private={"decrypt": True}, public={"encrypt": True})
     public = next(key for key in pair if "encrypt" in key.attributes)
