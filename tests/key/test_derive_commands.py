@@ -38,11 +38,12 @@ def test_a_derived_key_is_listed_by_every_hsm_and_in_the_journal() -> None:
     assert hsmctl(world, *HKDF, "--label", "tenant-42", context=VAULT).code == ExitCode.CONFLICT
 
 
-def test_a_derived_key_is_shown_with_its_uses_and_both_directions_are_a_warning() -> None:
-    ran = hsmctl(World(), *HKDF, "--label", "tenant-42", "--for", "encrypt", context=VAULT)
-    assert "The secret key can encrypt and decrypt, and is not extractable." in ran.out
-    assert "--for encrypt lets tenant-42 decrypt too" in ran.err
-    assert "--attr" not in ran.err
+def test_a_derived_key_gets_one_direction_only_with_attr() -> None:
+    refused = hsmctl(World(), *HKDF, "--label", "tenant-42", "--for", "encrypt", context=VAULT)
+    assert refused.code == ExitCode.USAGE
+    assert "--attr encrypt=true" in refused.err
+    ran = hsmctl(World(), *HKDF, "--label", "tenant-42", "--attr", "encrypt=true", context=VAULT)
+    assert "The secret key can encrypt, and is not extractable." in ran.out
 
 
 @pytest.mark.parametrize(

@@ -35,10 +35,10 @@ def world(token_world, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("maker", MAKERS)
-def test_a_secret_key_is_shown_with_its_uses_and_both_directions_are_a_warning(world, maker):
-    made = world.do(f"key {maker} --label intake --for encrypt")
+def test_a_secret_key_is_shown_with_its_uses_and_is_not_made_for_one_direction(world, maker):
+    assert "--for data" in world.do(f"key {maker} --label intake --for encrypt", ExitCode.USAGE).err
+    made = world.do(f"key {maker} --label intake --for data")
     assert "The secret key can encrypt and decrypt, and is not extractable." in made.out
-    assert "warning: --for encrypt lets intake decrypt too" in made.err
 
 
 def test_a_pair_is_shown_by_halves_and_is_one_way_already(world):
@@ -51,25 +51,18 @@ def test_a_pair_is_shown_by_halves_and_is_one_way_already(world):
     ("word", "opposite"),
     [("encrypt", "decrypt"), ("decrypt", "encrypt"), ("wrap", "unwrap"), ("unwrap", "wrap"), ("verify", "sign")],
 )
-def test_both_printed_ways_give_a_one_way_key(world, word, opposite):
-    said = world.do(f"key generate aes --label first --for {word}").err
-    assert f"lets first {opposite} too" in said
-    second = world.do(f"key generate aes --label second {re.search(r'give (--attr .*) instead', said)[1]}")
-    assert f"can {word}, and" in second.out
-    world.do(re.search(r"run: hsmctl (.*)", said)[1])
-    (first,) = world.real["alpha"].objects.find({"label": b"first"})
-    assert first.attributes & {word, opposite} == {word}
+def test_one_direction_is_refused_with_both_ways(world, word, opposite):
+    said = " ".join(world.do(f"key generate aes --label first --for {word}", ExitCode.USAGE).err.split())
+    for label, option in enumerate(re.findall(r"give (--\w+ [\w=]+)", said)):
+        world.do(f"key generate aes --label {label} {option}")
+    both, one = (world.real["alpha"].objects.find({"label": label})[0] for label in (b"0", b"1"))
+    assert both.attributes >= {word, opposite}
+    assert one.attributes & {word, opposite} == {word}
 
 
-@pytest.mark.parametrize(
-    "options", ["--for data", "--for sign", "--for encrypt --attr decrypt=false", "--for encrypt --attr decrypt=true"]
-)
+@pytest.mark.parametrize("options", ["--for data", "--for sign", "--for derive", "--attr encrypt=true"])
 def test_what_was_asked_for_is_no_warning(world, options):
     assert "warning" not in world.do(f"key generate aes --label new {options}").err
-
-
-def test_a_key_that_cannot_be_changed_gets_no_step_that_changes_it(world):
-    assert "key set" not in world.do("key generate aes --label new --for wrap --attr modifiable=false").err
 
 
 @pytest.mark.parametrize("option", ["--label new", "--rename-old older"])

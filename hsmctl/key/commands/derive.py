@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -33,11 +33,10 @@ from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
-from hsmctl.key.rules.new_key_uses import two_way_warnings
 from hsmctl.sync.replicas.key_coverage import KeyPresence
 from hsmctl.token.rules.algorithms import HASHES
 from hsmctl.token.rules.key import KeyKind
-from hsmctl.token.rules.key_purpose import PURPOSE_WORDS
+from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, attribute_warnings, parse_attributes
 from hsmctl.token.rules.mechanism import Mechanism
 
 _DEFAULT_BITS = 256
@@ -73,6 +72,7 @@ class _NewKeyOptions:
     key_id: str | None
     kind: KeyKind
     purpose: str | None
+    attributes: Mapping[str, bool]
     break_glass: str
     allow_duplicate: bool
     if_missing: bool
@@ -118,6 +118,14 @@ class _NewKeyOptions:
     type=click.Choice(list(PURPOSE_WORDS)),
     help=PURPOSE_HELP,
 )
+@click.option(
+    "--attr",
+    "attribute_settings",
+    cls=Rare,
+    multiple=True,
+    metavar="NAME=BOOL",
+    help="Set an attribute. Can be repeated.",
+)
 @if_missing_option
 @allow_duplicate_option
 @break_glass_option
@@ -136,6 +144,7 @@ def derive_secret(
     key_id: str | None,
     kind: str,
     purpose: str | None,
+    attribute_settings: tuple[str, ...],
     break_glass: str,
     *,
     allow_duplicate: bool,
@@ -159,6 +168,7 @@ def derive_secret(
             key_id=key_id,
             kind=KeyKind(kind),
             purpose=purpose,
+            attributes=parse_attributes(attribute_settings),
             break_glass=break_glass,
             allow_duplicate=allow_duplicate,
             if_missing=if_missing,
@@ -170,7 +180,9 @@ def derive_secret(
         )
     name = choice.key_name(key)
     warn_if_typed(
-        session, ("key_id", "kind", "purpose", "allow_duplicate", "if_missing"), "with --out, which creates no key"
+        session,
+        ("key_id", "kind", "purpose", "attribute_settings", "allow_duplicate", "if_missing"),
+        "with --out, which creates no key",
     )
     connection = session.connection
     replicas = choice.single_token(name.uri)
@@ -204,6 +216,8 @@ def _derive_key(
         label=new.label.encode(errors="surrogateescape"),
         key_id=parse_id(new.key_id),
         purpose=parse_purpose(new.purpose),
+        purpose_word=new.purpose,
+        attributes=new.attributes,
     )
     name = choice.key_name(key)
     service = session.connection.use(KeyDerive)
@@ -226,7 +240,7 @@ def _derive_key(
         missing_on=created.missing_on,
         coverage=created.coverage,
     )
-    warnings = tuple(two_way_warnings(new.purpose, new_key, None))
+    warnings = tuple(attribute_warnings(new.attributes, [new_key]))
     return session.show(DERIVED, document, warnings=warnings, code=creation_exit_code(created))
 
 

@@ -26,7 +26,6 @@ from hsmctl.key.commands.key_table import KeyRow, KeySharing, ability_lines, key
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, client_option
 from hsmctl.key.creating.generate import CreatedKeys, NewKeys
 from hsmctl.key.rules.key_access import KeyAccess
-from hsmctl.key.rules.new_key_uses import two_way_warnings
 from hsmctl.sync.replicas.key_coverage import KeyPresence
 from hsmctl.token.rules.key import SIZES, Key, KeyKind, KeySpec, ObjectClass, check_spec
 from hsmctl.token.rules.key_purpose import (
@@ -34,13 +33,14 @@ from hsmctl.token.rules.key_purpose import (
     Purpose,
     attribute_warnings,
     attributes_for,
+    check_direction_word,
     check_extractable,
     parse_attributes,
     with_secret_defaults,
 )
 from hsmctl.token.rules.replica import Replica
 
-PURPOSE_HELP = "Purpose of the key. A secret key gets both directions, such as encrypt and decrypt."
+PURPOSE_HELP = "Purpose of the key. For a secret key that works in one direction only, use --attr."
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -130,6 +130,7 @@ def generate_key(
     kind_of_key = KeyKind(kind.lower())
     requested = parse_attributes(attribute_settings)
     attributes = attributes_for(kind_of_key, parse_purpose(purpose), requested)
+    check_direction_word(kind_of_key, purpose)
     spec = _build_key_spec(kind_of_key, size, label, key_id, attributes, extractable=extractable)
     session.connection.break_glass = break_glass
     session.connection.check_may_write()
@@ -157,10 +158,7 @@ def generate_key(
         # The key to share is the secret key, or the private key of a pair: False sorts before True.
         key = min(created.keys, key=lambda half: half.identity.object_class is ObjectClass.PUBLIC)
         document = replace(created_document(created), sharing=grant_access(choice, key, access))
-    warnings = (
-        *attribute_warnings(with_secret_defaults(requested, extractable=extractable), created.keys),
-        *two_way_warnings(purpose, key, requested),
-    )
+    warnings = tuple(attribute_warnings(with_secret_defaults(requested, extractable=extractable), created.keys))
     code = session.show(MADE, document, warnings=warnings, code=creation_exit_code(created))
     suggest_after_creation(choice, replicas[0], created)
     return code

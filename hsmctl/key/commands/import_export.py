@@ -46,7 +46,6 @@ from hsmctl.key.io.certificates import validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.key_access import KeyAccess
-from hsmctl.key.rules.new_key_uses import two_way_warnings
 from hsmctl.key.rules.renewal import RENAME_RECORD, doubled_id_warnings
 from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.key.using.exporting import KeyExport
@@ -373,7 +372,6 @@ def show_imported(
     if wanted:
         document = replace(document, sharing=grant_access(choice, key, wanted.access))
         requested = with_secret_defaults(wanted.attributes or {}, extractable=wanted.extractable)
-        warnings = (*warnings, *two_way_warnings(wanted.purpose_word, key, wanted.attributes or {}))
     warnings = (*warnings, *attribute_warnings(requested, [key]))
     own_certificate = next((part for part in (key, *certificates) if part.is_certificate), None)
     if own_certificate and (key_id := own_certificate.identity.key_id):

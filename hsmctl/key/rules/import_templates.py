@@ -22,6 +22,7 @@ from hsmctl.token.rules.key_purpose import (
     Purpose,
     attributes_for,
     attributes_of_half,
+    check_direction_word,
     check_extractable,
 )
 
@@ -68,6 +69,7 @@ def import_attributes(kind: KeyKind, object_class: ObjectClass, wanted: ImportOp
     # names.
     half = HALVES[object_class]
     requested = attributes_for(kind, wanted.purpose, attributes_of_half(half, wanted.attributes or {})).get(half, {})
+    check_direction_word(kind, wanted.purpose_word)
     check_extractable(requested, extractable=wanted.extractable)
     # Forbid uses that are not named: tokens have different defaults, and SoftHSM's permits all uses.
     uses: dict[str, bool | int | bytes] = dict.fromkeys(POSSIBLE_USES[object_class], False)

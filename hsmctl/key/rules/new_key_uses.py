@@ -1,15 +1,11 @@
-"""Says what a new key can do, and warns if that is more than the word after `--for` suggests."""
+"""Says what a new key can do."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection
 
-from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_purpose import USES
-from hsmctl.token.rules.pkcs11_uri import uri_to_type
-
-_OPPOSITES = {"encrypt": "decrypt", "decrypt": "encrypt", "wrap": "unwrap", "unwrap": "wrap", "verify": "sign"}
 
 
 def abilities(object_class: str, attributes: Collection[str]) -> str:
@@ -23,23 +19,3 @@ def abilities(object_class: str, attributes: Collection[str]) -> str:
     if object_class == ObjectClass.PUBLIC:
         return says
     return f"{says}, and is {'extractable' if 'extractable' in attributes else 'not extractable'}"
-
-
-def two_way_warnings(word: str | None, key: Key, named: Mapping[str, bool] | None) -> Iterator[str]:
-    """Warn if a secret key that was made for one direction works in the other too.
-
-    Args:
-        word: The value of `--for`, as it was typed.
-        named: The attributes of `--attr`; None if the command has no such option.
-    """
-    opposite = _OPPOSITES.get(word or "")
-    is_named = any(name.rpartition(".")[2] == opposite for name in named or ())
-    if key.identity.object_class is not ObjectClass.SECRET or opposite not in key.attributes or is_named:
-        return
-    warning = f"--for {word} lets {key.title} {opposite} too"
-    if named is not None:
-        warning += f"; to make a one-way key, give --attr {word}=true instead of --for"
-    if "modifiable" in key.attributes:
-        restrict = Command("key set", uri_to_type(key.identity), f"{opposite}=false", cluster=SAME_CLUSTER)
-        warning += "; to restrict this one, run: " + restrict
-    yield warning

@@ -37,8 +37,8 @@ USE_WORDS: Mapping[str, Purpose] = {
     "verify": Purpose.SIGN,
     "derive": Purpose.DERIVE,
 }
-"""The uses that key listings show, each with the purpose that permits it. `--for` accepts them too, but does not offer
-them."""
+"""The uses that key listings show, each with the purpose that permits it. `--for` accepts them for pairs, but does not
+offer them."""
 PURPOSE_WORDS: Mapping[str, Purpose] = {**{purpose.value: purpose for purpose in Purpose}, **USE_WORDS}
 """Every word that `--for` accepts."""
 _SIGNS: Mapping[str, tuple[str, ...]] = {"secret": ("sign", "verify"), "private": ("sign",), "public": ("verify",)}
@@ -130,6 +130,16 @@ def attributes_for(
         half, attribute = _half_and_attribute(name, halves)
         attributes[half][attribute] = value
     return attributes
+
+
+def check_direction_word(kind: KeyKind, word: str | None) -> None:
+    """Raise UsageError if the value of `--for` names one direction for a secret key, whose purposes have both."""
+    purpose = USE_WORDS.get(word or "")
+    if kind in PAIRED or purpose is None or purpose is Purpose.DERIVE:
+        return
+    both = " and ".join(_USES[purpose]["secret"])
+    fix = f"to {both}, give --for {purpose}; to {word} only, give --attr {word}=true instead"
+    raise UsageError(f"--for {word}", "for a secret key, it could mean one direction or both", fix)
 
 
 def attributes_of_half(half: str, named: Mapping[str, bool]) -> dict[str, bool]:
