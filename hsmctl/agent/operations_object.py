@@ -10,6 +10,7 @@ from typing import Any
 
 from hsmctl.agent.ckr import Refused, numbers
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
+from hsmctl.agent.key_constraints import read_constraints
 from hsmctl.agent.operations_mechanism import NAMES, prepare_mechanism
 from hsmctl.agent.operations_token import (
     CERTIFICATE,
@@ -64,10 +65,14 @@ def read(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
     Values that the object lacks are left out. If several objects match, they have the same public values, so any of
     them is read. Data objects are the exception, and must match exactly once.
 
+    With the argument `constraints`, the reply has those of `read_constraints` instead.
+
     Raises Refused if the object does not exist.
     """
     reference = args.get("key") or {}
     handle = find_handle(module, session, reference, any_equal=reference.get("class") != _CKO_DATA)
+    if args.get("constraints"):
+        return {"constraints": read_constraints(module.direct, session.handle, handle, reference["class"])}
     names = _PUBLIC_VALUES[reference["class"]]
     values = module.reader(session).attributes(handle, [_NUMBERS[name] for name in names]) if names else []
     named_values = zip(names, values)  # noqa: B905 - Python 3.9 has no `strict`

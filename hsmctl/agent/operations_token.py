@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from hsmctl.agent.ckr import NOT_LOADED, RETURN_VALUES, Refused, ckr_name, numbers
 from hsmctl.agent.inventory import Module, ModuleSession
+from hsmctl.agent.key_constraints import CONSTRAINTS, MECHANISMS, pack_entries
 from hsmctl.agent.object_reader import CKK_CLOUDHSM_ML_DSA, ObjectReader
 
 if TYPE_CHECKING:
@@ -44,7 +45,8 @@ CLOUDHSM_PARAMETER_SET = cast("pkcs11.Attribute", 0x8000061D)
 _NSS_DB = cast("pkcs11.Attribute", 0xD5A0DB00)
 """CKA_NSS_DB, `nss_db` in requests: the public value of a private key. NSS unwraps an EC key only with it."""
 _DESTROYABLE = cast("pkcs11.Attribute", 0x172)
-_UNNAMED = {"nss_db": _NSS_DB, "destroyable": _DESTROYABLE}
+_CONSTRAINTS = cast("Mapping[str, pkcs11.Attribute]", CONSTRAINTS)
+_UNNAMED = {"nss_db": _NSS_DB, "destroyable": _DESTROYABLE, **_CONSTRAINTS}
 """Attributes of requests that not every python-pkcs11 names."""
 _CKA_TOKEN = 0x001
 _NAMES = ("class", "id", "label")
@@ -306,6 +308,8 @@ def _attribute_mapper() -> AttributeMapper:
         mapper.register_handler(attribute, struct.Struct("L").pack, lambda value: struct.unpack("L", value)[0])
     mapper.register_handler(_NSS_DB, bytes, bytes)
     mapper.register_handler(_DESTROYABLE, struct.Struct("?").pack, any)
+    for attribute in _CONSTRAINTS.values():
+        mapper.register_handler(attribute, bytes if attribute == MECHANISMS else pack_entries, bytes)
     return mapper
 
 

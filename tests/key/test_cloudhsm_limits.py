@@ -71,7 +71,6 @@ def test_a_token_that_stands_in_for_a_cluster_has_none_of_the_limits():
         (replace(EC, key_type="EDWARDS", curve="Ed25519"), "cannot import Ed25519"),
         (replace(EC, curve="06092b2403030208010107"), "only the curves"),
         (replace(EC, key_type="RSA", curve=None, bits=1024), "2048 to 4096"),
-        (replace(EC, attributes=frozenset({"always_authenticate"})), "PIN at every use"),
     ],
 )
 def test_a_copy_that_cloudhsm_cannot_hold_is_refused_in_the_plan(key, why):

@@ -9,10 +9,14 @@ from support.changes.meanwhile import BeforeRecord, happen, interrupt, race
 from support.changes.ordinary_world import usable
 from support.changes.scenes import run
 from support.command_run import hsmctl
+from support.sync.applications import stored_password
+from support.token.token_fake import FakeObjects
 from support.world import CLUSTER, HSMS, World, aes
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.settings import Context
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.changing.planning import ChangeScope
 from hsmctl.key.changing.rotate import KeyRotation
@@ -166,3 +170,28 @@ def test_a_resumed_rotation_does_not_adopt_its_key_beside_a_namesake(scene_world
     scene_world.tokens.held[CLUSTER].append(usable("new"))
     assert "another key has got the label new" in run(scene_world, resume).err
     assert [record["kind"] for record in scene_world.journal.written].count("key-generated") == 1
+
+
+@pytest.mark.parametrize(("module", "is_refused"), [("libcloudhsm_pkcs11.so", True), ("libsofthsm2.so", False)])
+def test_a_token_without_its_cluster_cannot_show_the_quorum(tmp_path, module, is_refused):
+    password = stored_password(tmp_path, "crypto_user")
+    token = TokenEntry(name="hsm", module=f"/lib/{module}", user="crypto_user", password=password)
+    context = Context(name="tokens", read_only=False, tokens=(token,))
+    line = ("key", "rotate", "payments", "--label", "next", "--dry-run")
+    planned = hsmctl(cluster(), *line, context=context)
+    assert planned.code == (ExitCode.CONFLICT if is_refused else ExitCode.OK)
+    assert ("name the token's cluster" in planned.out) == is_refused
+    assert hsmctl(cluster(), *line, "--allow-break", "it has none", context=context).code == ExitCode.OK
+
+
+def test_a_quorum_about_which_hsms_disagree_needs_the_override():
+    world = cluster(manage_quorum=None, use_quorum=None)
+    assert rotation(world).code == ExitCode.CONFLICT
+    assert rotation(world, "--allow-break", "it has none").code == ExitCode.OK
+
+
+def test_a_key_with_a_quorum_and_a_template_needs_the_override(monkeypatch):
+    monkeypatch.setattr(FakeObjects, "constraints", lambda *_: {"wrap_template": "00"})
+    world = cluster(shared={"bob": "full"}, use_quorum=2, manage_quorum=2)
+    assert "would lack the wrap_template" in rotation(world).out
+    assert rotation(world, "--allow-break", "the quorum matters more").code == ExitCode.OK

@@ -1,4 +1,4 @@
-"""Plans and runs `key rotate`, which creates a key with an old key's type, size, uses, users and quorum.
+"""Plans and runs `key rotate`, which creates a key with an old key's type, size, uses, restrictions and users.
 
 A normal rotation (`KeyRotation.plan`) creates the key under a new label, checks that every HSM has it, shares it, and
 optionally disables the old key. A rotation *in place* (--rename-old, `plan_in_place`) ends with the new key under the
@@ -66,7 +66,7 @@ from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.key.rules.labels import future_keys, public_label_like
 from hsmctl.key.rules.lost_uses import reads_stored_data
 from hsmctl.key.rules.new_key_uses import abilities
-from hsmctl.key.rules.rights import restrictions_of
+from hsmctl.key.rules.rights import lost_restrictions, restrictions_of
 from hsmctl.key.rules.rotation_checks import (
     SAME_USERS,
     FreeLabelsInputs,
@@ -74,13 +74,15 @@ from hsmctl.key.rules.rotation_checks import (
     access_like,
     still_same_users,
     unmet_for_rotation,
+    unread_quorum,
 )
 from hsmctl.key.rules.share_checks import ShareInputs, user_check
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch, pair_of
+from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.key import PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName, unique_label
-from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.key_purpose import HALVES, USES
 from hsmctl.token.rules.key_record import key_inputs, key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import uri_of, uri_to_type
 from hsmctl.token.rules.replica import Replica
@@ -96,7 +98,6 @@ _KINDS = {
 }
 _MATCHING_PUBLIC_USE = {"sign": "verify", "decrypt": "encrypt", "unwrap": "wrap"}
 _ROTATABLE = (ObjectClass.SECRET, ObjectClass.PRIVATE)
-_ACCESS_UNKNOWN_WARNING = "the old key's sharing and quorum cannot be read, so the new key has neither"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -146,20 +147,23 @@ class KeyRotation(Service):
 
         def read_old_key(
             replica: Replica, token: Token
-        ) -> tuple[Replica, Mapping[str, str], Key, KeySpec, list[Key], str]:
+        ) -> tuple[Replica, Mapping[str, str], Key, KeySpec, list[Key], str, bool]:
             """Read what the plan needs while the token is open.
 
             Returns the replica, the step inputs that identify its token, the old key, the new key's specification, the
-            objects with its labels, and the old key's name for a later `key disable`.
+            objects with its labels, the old key's name for a later `key disable`, and whether keys can have a quorum.
             """
             key = find_one(token, name, _ROTATABLE, replica.name)
             spec = replacement_spec(token, key, label)
             holders = KeySearch.for_token(token).find_labels(identity.label for identity in new_identities(spec))
             inputs = self.use(PlannedTokens).inputs(replica, token)
-            return replica, inputs, key, spec, holders, _name_to_type(token, key, name)
+            on_cloudhsm = bool(replica.cluster_id) or is_cloudhsm(replica) or token.objects.describe().is_cloudhsm
+            return replica, inputs, key, spec, holders, _name_to_type(token, key, name), on_cloudhsm
 
         opener = self.connection.token_opener
-        replica, token_inputs, old_key, spec, holders, old_name = opener.read(scope.replicas, seconds, read_old_key)
+        replica, token_inputs, old_key, spec, holders, old_name, on_cloudhsm = opener.read(
+            scope.replicas, seconds, read_old_key
+        )
         identities = new_identities(spec)
         new_keys = future_keys(identities)
         _check_has_use(old_key, old_name)
@@ -167,7 +171,8 @@ class KeyRotation(Service):
             _check_modifiable([old_key], "disabled", "leave out --disable-old")
         label_checks = free_label_checks(replica, new_keys, holders, "--label", allow_duplicate=scope.allow_duplicate)
         added_label = "" if scope.allow_duplicate else old_label or label
-        access = self._read_access(replica, old_key, added_label, seconds)
+        access = self._read_access(replica, old_key, added_label, seconds) if on_cloudhsm else _Access()
+        spec, constraint_checks = _with_possible_constraints(spec, old_key, access.wanted)
         if access.wanted.has_quorum:
             generate_words(spec, access.wanted)  # refuses a type or label that cloudhsm-cli is not given
         allowed_ids = [spec.key_id, *(holder.identity.key_id for holder in holders)]
@@ -183,8 +188,8 @@ class KeyRotation(Service):
         elif share_steps:
             needed_for = "share the new key"
         steps = (create, *replication_check(new_keys, replica, scope.cluster_id, needed_for), *share_steps)
-        preconditions = (*label_checks, *access.preconditions)
-        if not (old_label or scope.allow_duplicate) and all(check.met for check in preconditions):
+        preconditions = (*label_checks, *access.preconditions, *constraint_checks)
+        if not (old_label or scope.allow_duplicate) and _can_run(preconditions):
             preconditions += self.use(LabelChecks).preconditions(replica, new_keys, holders)
         preconditions = self._mark_unconfirmed_labels(replica, label_checks, preconditions)
         if disable:
@@ -201,8 +206,8 @@ class KeyRotation(Service):
             if reads_stored_data(old_key):
                 condition += ", and all stored data that the old key has encrypted or wrapped is encrypted again"
             approval = {"--bundle": "approve.json"} if access.wanted.has_quorum else None
-            disable = Command("key disable", old_name, cluster=SAME_CLUSTER, options=approval)
-            warning = f"the old key is not changed. When {condition}: " + disable
+            disable_old = Command("key disable", old_name, cluster=SAME_CLUSTER, options=approval)
+            warning = f"the old key is not changed. When {condition}: " + disable_old
             plan = self.use(ChangePlanning).make_plan("", scope, replica, steps, preconditions, (warning,))
         title = self.use(PlannedTokens).title(f"rotate {old_key.title} to {label}", replica)
         warnings = [*access.warnings, *_trust_warnings(old_key, old_label, label)]
@@ -280,7 +285,7 @@ class KeyRotation(Service):
         for renaming in renamings:
             known = {(check.what, check.holds) for check in preconditions}
             preconditions += [check for check in renaming.preconditions if (check.what, check.holds) not in known]
-        if not scope.allow_duplicate and all(check.met for check in preconditions):
+        if not scope.allow_duplicate and _can_run(preconditions):
             renamed = future_keys(identity._replace(label=label) for identity, label in new_labels.items())
             staying = list((Counter(holders) - Counter(future_labels.keys())).elements())
             staying = self.use(LabelChecks).without_other_users(replica, staying)
@@ -346,26 +351,23 @@ class KeyRotation(Service):
     def _read_access(self, replica: Replica, old: Key, added_label: str, seconds: float) -> _Access:
         """Ask cloudhsm-cli for the old key's users and quorum, and check that the new key can get them.
 
-        PKCS#11 does not show these. Without a cluster or a client host, the new key therefore gets neither, with a
-        warning unless the token does not look like CloudHSM.
+        PKCS#11 does not show these. If they cannot be read, the rotation needs the override, and the new key gets
+        neither.
 
         Args:
             added_label: The label that the rotation adds to those users' keys; none of them may have it already.
         """
         if not replica.cluster_id:
-            if "cloudhsm" in replica.address:
-                return _Access(warnings=(f"{_ACCESS_UNKNOWN_WARNING}: " + set_token_cluster(replica.name),))
-            return _Access()
+            why = f"that needs cloudhsm-cli, and the token {replica.name} has no cluster setting"
+            return _Access(preconditions=(unread_quorum(old.title, why, set_token_cluster(replica.name)),))
         if not self.connection.host_names(replica.cluster_id):
-            return _Access(warnings=(f"{_ACCESS_UNKNOWN_WARNING}: " + ADD_CLIENT,))
+            return _Access(preconditions=(unread_quorum(old.title, "that needs cloudhsm-cli", ADD_CLIENT),))
         try:
             with self.use(ClusterKeys).session(replica, seconds) as (console, session):
                 report = only_report(session, old)
                 hsm_users = self.connection.for_advice(console.users(), replica.cluster_id)
         except HsmctlError as error:
-            what = f"the new key gets the sharing and quorum of {old.identity}"
-            unread = Precondition(what=what, holds=False, unknown=True, why=str(error), fix=error.hint)
-            return _Access(preconditions=(unread,))
+            return _Access(preconditions=(unread_quorum(old.title, str(error), error.hint),))
         owner = self.connection.logins.get(replica).user.lower()
         wanted = access_like(report, owner)
         preconditions = list(unmet_for_rotation(report))
@@ -669,7 +671,32 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
         key_id=secrets.token_bytes(8),
         extractable="extractable" in key.attributes,
         attributes=_replacement_attributes(key, halves, kind),
+        constraints={
+            HALVES[old.identity.object_class]: constraints
+            for old in (key, *halves)
+            if (constraints := token.objects.constraints(old))
+        },
     )
+
+
+def _with_possible_constraints(spec: KeySpec, old: Key, access: KeyAccess) -> tuple[KeySpec, list[Precondition]]:
+    """Return the specification without the constraints that the new key cannot get, and a refusal for them."""
+    wanted = [entry for named in spec.constraints.values() for entry in named.items()]
+    lost = sorted({name for name, value in wanted if access.has_quorum or not value})
+    if not lost:
+        return spec, []
+    why = "a key with a quorum is made by cloudhsm-cli, which sets none" if access.has_quorum else "it cannot be read"
+    kept = {
+        half: {name: value for name, value in named.items() if value and not access.has_quorum}
+        for half, named in spec.constraints.items()
+    }
+    refusal = lost_restrictions(old, lost, why, "create the new key with the program that made the old one")
+    return replace(spec, constraints=kept), [refusal]
+
+
+def _can_run(preconditions: Iterable[Precondition]) -> bool:
+    """Return whether each is met or can be waived, so that further checks still matter."""
+    return all(check.met or check.waiver for check in preconditions)
 
 
 def _replacement_attributes(key: Key, halves: Sequence[Key], kind: KeyKind) -> dict[str, dict[str, bool]]:

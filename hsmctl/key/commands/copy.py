@@ -18,6 +18,7 @@ from hsmctl.cli.change import (
     change_result,
     changes,
     completable,
+    may_break,
     run_change,
     run_with_progress,
 )
@@ -81,6 +82,7 @@ _HOST_FOR_BOTH_CLUSTERS_HINT = (
 @crypto_user_option
 @changes
 @completable
+@may_break
 def copy_keys(
     session: Session,
     options: ChangeOptions,
@@ -100,8 +102,8 @@ def copy_keys(
     """Copy keys to an unrelated cluster or token, or with --replicate to a clone of their cluster.
 
     Without --replicate, keys are always wrapped, and both sides prove that they hold the same key.
-    Attributes and public keys are copied too. Keys from an HSM are never copied to software tokens or to a lab, and no
-    key is copied to a PKCS#11 token whose serial number is not set in the context.
+    Restrictions and public keys are copied too. Keys from an HSM are never copied to software tokens or to a lab, and
+    no key is copied to a PKCS#11 token whose serial number is not set in the context.
 
     --replicate also copies keys that are not extractable, after the users that own or share them. The clone can be in
     another region. Without KEY or --filter it copies all keys that the clone lacks; exit 6 if some were left out.
@@ -169,6 +171,7 @@ def copy_keys(
                 allow_duplicate=allow_duplicate,
                 if_missing=if_missing,
                 dry_run=options.dry_run,
+                allow_break=options.allow_break,
             )
         )
         return copying if copying.steps or copying.unmet else Fulfilled(copying, {})

@@ -13,6 +13,7 @@ from hsmctl.cli.change import (
     ChangeOptions,
     changes,
     completable,
+    may_break,
 )
 from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
@@ -40,6 +41,7 @@ from hsmctl.key.commands.token_options import TokenChoice, allow_duplicate_optio
 @bundle_option
 @changes
 @completable
+@may_break
 @with_token_options
 def rotate_key(
     session: Session,
@@ -55,7 +57,8 @@ def rotate_key(
 ) -> int:
     """Create a new key to replace an old one. It has the same type, size and uses, and is checked on every HSM.
 
-    On a cluster it gets the users and the quorum of the old key.
+    It gets the restrictions of the old key, and on a cluster its users and quorum. If they cannot be read, the command
+    is refused.
 
     The old key is kept for data that it still has to decrypt. If you disable it, `key enable` restores its uses.
     """

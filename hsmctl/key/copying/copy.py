@@ -13,6 +13,7 @@ the context does not set, or to a cluster that it does not name; copying a key t
 
 from __future__ import annotations
 
+import json
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
@@ -26,12 +27,14 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.interlock import BREAK_WAIVER
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
-from hsmctl.key.creating.excess_rights import reject_new_key, remove_excess_rights
+from hsmctl.key.copying.restricted_copy import check_copy, create_copy
+from hsmctl.key.creating.excess_rights import reject_new_key
 from hsmctl.key.creating.if_missing import check_existing_copy
 from hsmctl.key.creating.labels import (
     LabelChecks,
@@ -48,6 +51,7 @@ from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, allows_duplica
 from hsmctl.key.rules.copy_rules import (
     SECRET,
     CopyEnd,
+    CopyRestrictions,
     TokenContent,
     check_cloudhsm_takes,
     check_copyable,
@@ -59,6 +63,7 @@ from hsmctl.key.rules.copy_rules import (
     copy_step,
     copy_template,
     only_related,
+    possible_constraints,
     proof_in,
     public_keys_of,
     rename_advice,
@@ -67,12 +72,12 @@ from hsmctl.key.rules.copy_rules import (
     with_serials,
 )
 from hsmctl.key.rules.left_behind import left_behind_warnings
-from hsmctl.key.rules.rights import as_words, restrictions_of
+from hsmctl.key.rules.rights import lost_restrictions
 from hsmctl.key.token_errors import explain_certificate_storage
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch, pair_of
 from hsmctl.token.rules.algorithms import ORDER_BYTES
-from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, ObjectClass, ProofKind
+from hsmctl.token.rules.key import CLASS_NUMBERS, Constraints, Identity, Key, ObjectClass, ProofKind
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_pairs import other_halves
@@ -128,6 +133,7 @@ class KeyCopy(Service):
         allow_duplicate: bool = False,
         if_missing: bool = False,
         dry_run: bool = False,
+        allow_break: str = "",
     ) -> Plan:
         """Plan to copy keys and the public keys that belong to them.
 
@@ -136,6 +142,7 @@ class KeyCopy(Service):
             choose: Selects the keys to copy from those that were found.
             account: The AWS account id; empty if neither end is a cluster.
             dry_run: Use no key, not even to compare it with an existing copy.
+            allow_break: The reason for copies that lack the restrictions which the target turns out to refuse.
         """
 
         def find_originals(search: KeySearch) -> None:
@@ -164,9 +171,13 @@ class KeyCopy(Service):
         if not allow_duplicate:
             label_checks = self._label_checks(objects, source, target, target_content.keys)
         name_for = plan_names(source_content.keys)
-        copies = [
-            (key, copy_step(key, name_for(key), source, target, source_inputs | target_inputs)) for key in objects
-        ]
+        copies = []
+        losses = {}
+        for key, constraints in zip(objects, self._read_constraints(source, objects), strict=True):
+            kept, losses[key] = possible_constraints(key, constraints, to_cloudhsm=target_content.facts.is_cloudhsm)
+            step = copy_step(key, name_for(key), source, target, source_inputs | target_inputs)
+            inputs = CopyRestrictions(constraints=json.dumps(kept) if kept else None, allow_break=allow_break or None)
+            copies.append((key, step.with_inputs(inputs)))
         uncompared = []
         if if_missing:
             has_copy = {
@@ -175,6 +186,9 @@ class KeyCopy(Service):
                 for key, step in copies
             }
             uncompared = [_uncompared_check(key, target) for key in objects if has_copy[key] is None]
+            for key, step in copies:
+                if has_copy[key] is not False:
+                    losses[key] = self._check_existing_constraints(step, key, target, target_content)
             copies = [(key, step) for key, step in copies if has_copy[key] is False]
         missing = [key for key, _ in copies]
         steps = (step for _, step in copies)
@@ -201,10 +215,29 @@ class KeyCopy(Service):
                 *check_keys(missing, target_content.keys, source, target),
                 *check_storage(missing, target_content),
                 *label_checks,
+                *(refusal for refusals in losses.values() for refusal in refusals),
                 *uncompared,
             ),
             warnings=tuple(_not_copied_warnings(objects, source_content.keys, target_content.keys, source, target)),
         )
+
+    def _read_constraints(self, end: CopyEnd, objects: Sequence[Key]) -> list[Constraints]:
+        def read(_: Replica, token: Token) -> list[Constraints]:
+            return [token.objects.constraints(key) if key.key_type else {} for key in objects]
+
+        return self.connection.token_opener.read([end.replica], seconds_left(), read)
+
+    def _check_existing_constraints(
+        self, step: Step, original: Key, target: CopyEnd, content: TokenContent
+    ) -> list[Precondition]:
+        """Return a refusal if the copy that the target has lacks a constraint that a new one would get."""
+        wanted = CopyRestrictions.of(step.inputs).wanted
+        if not wanted:
+            return []
+        (present,) = self._read_constraints(target, [key for key in content.keys if key.identity == original.identity])
+        missing = [name for name, value in wanted.items() if present.get(name) != value]
+        why = f"{target.replica.name} has a copy without it"
+        return [lost_restrictions(original, missing, why, "delete that copy first")] if missing else []
 
     def _has_copy(self, step: Step, original: Key, target: TokenContent, *, dry_run: bool) -> bool | None:
         """Return whether the target has exactly one object of this name; raise AlreadyExists if that differs.
@@ -252,6 +285,7 @@ class KeyCopy(Service):
                 uses=token_uses,
                 upgrade=with_serials,
                 impact=_copy_impact,
+                reasons={BREAK_WAIVER: "allow_break"},
             )
         }
 
@@ -321,7 +355,7 @@ class KeyCopy(Service):
             why = f"{target.name} has an object with the same class, id and label, but another value"
             raise Conflict(f"cannot copy {key.identity}", why, _list_hint(target))
         with self._open_token(step, "to") as (target, token):
-            _check_copy(token, original, copy, delete=bool(fingerprints_agree or comparison.same))
+            check_copy(token, step, original, copy, delete=bool(fingerprints_agree or comparison.same))
         if is_secret:
             return _proof_results(results, original, comparison)
         return {}
@@ -357,7 +391,7 @@ class KeyCopy(Service):
                     yield f"{target.name} unwraps it"
                     with self._open_token(step, "to") as (target, token):
                         earlier = self._check_label(step, target, token, wrapped.original)
-                        if copy := self._unwrap(token, name, wrapped):
+                        if copy := self._unwrap(token, step, name, wrapped):
                             read_back(target, token, [copy], earlier)
                             later_errors.enter_context(_after_unwrap(key))
                             break
@@ -392,7 +426,7 @@ class KeyCopy(Service):
             data = token.uses.wrap(aes_key, original, aes_key_wrap(source_facts)).data
             return _WrappedKey(sealed, data, original, hash_name, point)
 
-    def _unwrap(self, token: Token, name: TransportName, wrapped: _WrappedKey) -> Key | None:
+    def _unwrap(self, token: Token, step: Step, name: TransportName, wrapped: _WrappedKey) -> Key | None:
         """Unwrap the key with its original attributes, and delete a copy that differs from the original.
 
         Return None if the target could not unwrap the AES key and another OAEP hash should be tried.
@@ -405,16 +439,8 @@ class KeyCopy(Service):
             if wrapped.hash_name == _FALLBACK_OAEP_HASH:
                 raise
             return None
-        try:
-            template = {**_copy_template_for(token, original), **wrapped.public}
-            copy = token.uses.unwrap(aes_key, wrapped.data, aes_key_wrap(facts), template)
-        except DeviceError as error:
-            if not (restrictions := restrictions_of(original)):
-                raise
-            why = f"{error.why}; the copy must have {as_words(restrictions)}, which the target may not support"
-            raise DeviceError(error.what, why, error.hint, ckr=error.ckr) from error
-        _check_copy(token, original, copy)
-        return copy
+        unwrap = partial(token.uses.unwrap, aes_key, wrapped.data, aes_key_wrap(facts))
+        return create_copy(token, step, original, wrapped.public, unwrap)
 
     def _create_public(self, step: Step, key: Key) -> None:
         """Copy a public key or certificate by creating it on the target from its values."""
@@ -426,7 +452,7 @@ class KeyCopy(Service):
             explain_certificate_storage(target, token, key.identity.object_class),
         ):
             self._check_label(step, target, token, original)
-            _check_copy(token, original, token.objects.create({**_copy_template_for(token, original), **values}))
+            create_copy(token, step, original, values, token.objects.create)
             if key.identity.object_class is ObjectClass.CERTIFICATE:
                 self.use(CertificateNotes).note_stored(target, token)
 
@@ -563,23 +589,6 @@ def _point_for_nss(token: Token, original: Key) -> dict[str, Value]:
         # An uncompressed point is the byte 0x04 followed by two coordinates of `size` bytes.
         return {"nss_db": public_key_of(token, original)[-1 - 2 * size :]}
     return {}
-
-
-def _copy_template_for(token: Token, original: Key) -> dict[str, Value]:
-    return copy_template(original, to_cloudhsm=token.objects.describe().is_cloudhsm)
-
-
-def _check_copy(token: Token, original: Key, copy: Key, *, delete: bool = True) -> None:
-    """Raise an error if a copy has another length than its original, or more rights that cannot be removed.
-
-    Args:
-        delete: Delete the copy in that case.
-    """
-    if original.bits and copy.bits and original.bits != copy.bits:
-        why = f"the copy has {copy.bits} bits instead of {original.bits}, because the target pads unwrapped keys"
-        hint = "copy only keys whose length is a multiple of 8 bytes"
-        raise reject_new_key(token, copy, f"cannot copy {original.identity}", why, hint, delete=delete)
-    remove_excess_rights(token, copy, _copy_template_for(token, original), delete=delete)
 
 
 def _find_unchanged(token: Token, key: Key, replica: Replica) -> Key:

@@ -145,7 +145,7 @@ class _LabelTerms(Inputs):
 
 @dataclass(frozen=True, kw_only=True)
 class _NewKeyInputs(Inputs):
-    """A `KeySpec` as text: label and id in hex, the attributes in JSON."""
+    """A `KeySpec` as text: label and id in hex, the attributes and constraints in JSON."""
 
     kind: KeyKind
     size: str
@@ -154,6 +154,7 @@ class _NewKeyInputs(Inputs):
     extractable: str
     attributes: str
     public_label: str | None = None
+    constraints: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -355,6 +356,7 @@ def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAc
         extractable=str(spec.extractable),
         attributes=json.dumps(spec.attributes),
         public_label=spec.public_label.hex() or None,
+        constraints=json.dumps(spec.constraints) if spec.constraints else None,
     )
     if not access.has_quorum:
         return Step(action=KeyAction.MAKE_KEY, says=says + ability, inputs={**key_fields.stored(), **token})
@@ -386,6 +388,7 @@ def spec_of_inputs(inputs: Mapping[str, str]) -> KeySpec:
         extractable=key_fields.extractable == "True",
         attributes=json.loads(key_fields.attributes),
         public_label=bytes.fromhex(key_fields.public_label or ""),
+        constraints=json.loads(key_fields.constraints or "{}"),
     )
 
 

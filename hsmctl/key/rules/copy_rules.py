@@ -8,22 +8,27 @@ on the same random challenge.
 
 from __future__ import annotations
 
+import json
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import combinations
 
+from hsmctl.agent.key_constraints import CONSTRAINTS
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionValue
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import set_token
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, kind_of
 from hsmctl.key.rules.labels import unrelated_holders
 from hsmctl.key.rules.renewal import name_for_renewal, renewal_command
-from hsmctl.key.rules.rights import restrictions_of
+from hsmctl.key.rules.rights import lost_restrictions, restrictions_of
 from hsmctl.token.rules.cloudhsm import CloudHsmToken
-from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Key, ObjectClass, Proof, ProofKind
+from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Constraints, Key, ObjectClass, Proof, ProofKind
+from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 from hsmctl.token.rules.key_record import key_inputs
@@ -45,6 +50,7 @@ _MECHANISM_WORDS = {
     "ML-DSA": ("ML_DSA",),
 }
 """A token that supports a key type has a mechanism with one of these words in its name."""
+_NOT_IN_CLOUDHSM = ("allowed_mechanisms", "always_authenticate")
 SECRET = (ObjectClass.PRIVATE, ObjectClass.SECRET)
 """Classes with a secret value."""
 
@@ -314,6 +320,42 @@ def check_cloudhsm_takes(selected: Sequence[Key], target: CloudHsmToken | None) 
                 yield _not_copyable(key, limit.why, limit.fix)
 
 
+@dataclass(frozen=True, kw_only=True)
+class CopyRestrictions(Inputs):
+    """The inputs of a copy step that say how restricted the copy must be."""
+
+    constraints: str | None = None
+    """The `Constraints` that it gets, in JSON."""
+    allow_break: str | None = None
+    """The operator's reason for a copy without the restrictions that the target cannot hold."""
+
+    @property
+    def wanted(self) -> Constraints:
+        """The constraints that the copy gets."""
+        return dict(json.loads(self.constraints or "{}"))
+
+
+def possible_constraints(
+    original: Key, constraints: Constraints, *, to_cloudhsm: bool
+) -> tuple[Constraints, list[Precondition]]:
+    """Return the constraints that a copy can get, and the refusals for the restrictions that it is known to lack."""
+    refusals = []
+    if unread := [name for name, value in constraints.items() if not value]:
+        refusals.append(lost_restrictions(original, unread, "it cannot be read", "use the vendor's own tool"))
+    lost = [name for name in (*constraints, *restrictions_of(original)) if to_cloudhsm and name in _NOT_IN_CLOUDHSM]
+    if lost:
+        refusals.append(lost_restrictions(original, lost, "CloudHSM has no such attribute", "create a new key there"))
+    return {name: value for name, value in constraints.items() if name not in (*unread, *lost)}, refusals
+
+
+def weaker_templates(template: Template, original: Key) -> Iterator[Template]:
+    """Yield a copy's template without one of its restrictions, then without two, and so on."""
+    names = [name for name in (*CONSTRAINTS, *restrictions_of(original)) if name in template]
+    for count in range(1, len(names) + 1):
+        for left_out in combinations(names, count):
+            yield {name: value for name, value in template.items() if name not in left_out}
+
+
 def copy_template(original: Key, *, to_cloudhsm: bool = False) -> dict[str, bool | int | bytes]:
     """Return the template of a copy: exactly the uses and restrictions of the original, but never CKA_TRUSTED."""
     identity = original.identity
@@ -329,7 +371,8 @@ def copy_template(original: Key, *, to_cloudhsm: bool = False) -> dict[str, bool
     # CloudHSM has no keys that can be read without a login. It copies no objects, and refuses CKA_COPYABLE.
     protections["private"] = to_cloudhsm or identity.object_class in SECRET or "private" in original.attributes
     if to_cloudhsm:
-        restrictions.pop("copyable", None)
+        for name in ("copyable", *_NOT_IN_CLOUDHSM):
+            restrictions.pop(name, None)
         # Other tokens report uses that the type cannot have, such as decrypt for an EC key.
         uses = {
             use: allowed and use in possible_uses(original.key_type, identity.object_class)

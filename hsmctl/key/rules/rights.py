@@ -2,13 +2,15 @@
 
 *Rights* are the boolean attributes that permit something: uses such as sign, and values such as extractable=true or
 sensitive=false. Some tokens ignore parts of a template, so hsmctl removes the `excess_rights` from every new
-key. Copies and rotations use `restrictions_of` to pass an original's restrictions on.
+key. Copies and rotations use `restrictions_of` to pass an original's restrictions on, and `lost_restrictions` where
+that is impossible.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
+from hsmctl.change.rules.precondition import Precondition
 from hsmctl.token.rules.key import Key, KeySpec, ObjectClass
 from hsmctl.token.rules.key_purpose import HALVES, POSSIBLE_USES, USES
 
@@ -33,6 +35,18 @@ _RESTRICTIVE_VALUES = {
 def restrictions_of(key: Key) -> dict[str, bool]:
     """Return the restrictions that a key is reported to have, apart from its uses."""
     return {name: value for name, value in _RESTRICTIONS.items() if _has_value(key, name, value=value)}
+
+
+def lost_restrictions(key: Key, names: Iterable[str], why: str, fix: str) -> Precondition:
+    """Return the refusal of a copy or rotation whose new key would lack these restrictions or constraints."""
+    original = f"{key.identity.object_class} {key.title}"
+    return Precondition.breaking(
+        what=f"the new key is as restricted as {original}",
+        problem=f"the new key would lack the {', '.join(names)} of {original}",
+        why=why,
+        fix=fix,
+        harmed=[key.identity.key_id.hex() + key.identity.label.hex()],
+    )
 
 
 def excess_rights(key: Key, wanted: Mapping[str, object]) -> dict[str, bool]:

@@ -46,9 +46,16 @@ def access_like(old: ReportedKey, new_owner: str) -> KeyAccess:
     """
     users = tuple(sorted({*old.owners, *old.shared} - {new_owner}))
     # `approvals` turns the quorum values 0 and 1, which both mean no quorum, into 0.
-    return KeyAccess(
-        users=users, use_quorum=approvals(old.use_quorum or 0), manage_quorum=approvals(old.manage_quorum or 0)
-    )
+    use_quorum = approvals(old.use_quorum or 0)
+    manage_quorum = use_quorum if old.manage_quorum is None else approvals(old.manage_quorum)
+    return KeyAccess(users=users, use_quorum=use_quorum, manage_quorum=manage_quorum)
+
+
+def unread_quorum(name: str, why: str, fix: str) -> Precondition:
+    """Return the refusal of a rotation that cannot tell which users and quorum the old key has."""
+    what = f"the new key gets the sharing and quorum of {name}"
+    fix = fix or "try again"
+    return replace(Precondition.breaking(what=what, problem="", why=why, fix=fix, harmed=()), unknown=True)
 
 
 def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
@@ -60,13 +67,8 @@ def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
     """
     name = printable(old.label) or old.reference
     if old.manage_quorum is None:
-        yield Precondition(
-            what=f"the new key gets the quorum of {name}",
-            holds=False,
-            unknown=True,
-            why="the HSMs disagree about its quorum values",
-            fix=Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}),
-        )
+        compare = Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"})
+        yield unread_quorum(name, "the HSMs disagree about its quorum values", compare)
     else:
         yield from _unmet_for_quorum(old, name)
     if partly_shared := sorted(user for user, coverage in old.shared.items() if is_uneven(coverage)):

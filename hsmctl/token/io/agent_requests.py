@@ -26,6 +26,7 @@ from hsmctl.token.rules.key import (
     CLASS_NUMBERS,
     CLASSES,
     KEY_TYPES,
+    Constraints,
     Identity,
     Key,
     Material,
@@ -59,6 +60,11 @@ class TokenObjects:
         """Return an object's public values, such as modulus, ec_point or a certificate; never a secret."""
         answer = self._ask("read", {"key": key_reference(key)})
         return {name: bytes.fromhex(value) for name, value in answer["values"].items()}
+
+    def constraints(self, key: Key) -> Constraints:
+        """Return a key's allowed mechanisms and templates."""
+        answer = self._ask("read", {"key": key_reference(key), "constraints": True})
+        return dict(answer.get("constraints", {}))
 
     def create(self, template: Template) -> Key:
         """Create a token object with these values."""

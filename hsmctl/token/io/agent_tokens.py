@@ -343,13 +343,16 @@ class Token:
 
     def generate(self, spec: KeySpec) -> tuple[Key, ...]:
         """Generate a secret key or a pair, and return the new objects as the token lists them afterwards."""
+        attributes: dict[str, dict[str, bool | str]] = {
+            half: {**wanted, **spec.constraints.get(half, {})} for half, wanted in (spec.attributes or {}).items()
+        }
         arguments = {
             "kind": spec.kind,
             "size": spec.size,
             "label": spec.label.hex(),
             "id": spec.key_id.hex(),
             "extractable": spec.extractable,
-            "attributes": spec.attributes,
+            "attributes": spec.attributes and attributes,
         }
         if spec.public_label:
             arguments["public_label"] = spec.public_label.hex()

@@ -48,8 +48,8 @@ COMMAND = ("sh", "-c", _START_SCRIPT, "sh", (_FOLDER / "host_python.py").read_te
 loads the modules into memory, and calls `main` of the last one."""
 MODULES = (
     *("ckr", "curves", "frame", "object_reader", "inventory", "conversation", "proof", "listing", "module_start"),
-    *("operations_token", "operations_mechanism", "operations_create", "operations_object", "operations_use"),
-    *("operations_bench", "operations_probe", "operations", "host_python", "remote"),
+    *("key_constraints", "operations_token", "operations_mechanism", "operations_create", "operations_object"),
+    *("operations_use", "operations_bench", "operations_probe", "operations", "host_python", "remote"),
 )
 """The agent's modules, each after those that it imports."""
 PACKAGE_MODULES = ("host_python", "host_packages")

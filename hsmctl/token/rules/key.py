@@ -236,6 +236,11 @@ PAIRED = frozenset({KeyKind.RSA, KeyKind.EC, KeyKind.ED25519, KeyKind.X25519, Ke
 """Types that consist of a public and a private key."""
 
 
+Constraints = Mapping[str, str]
+"""A key's `allowed_mechanisms`, `wrap_template`, `unwrap_template` and `derive_template`, as far as it has them. The
+values are the hex of `agent/key_constraints.py`; an empty one could not be read."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeySpec:
     """A key to be created, with CKA_TOKEN and CKA_PRIVATE set; by default sensitive and not extractable."""
@@ -251,6 +256,8 @@ class KeySpec:
     None leaves the attributes to the token's library."""
     public_label: bytes = b""
     """The label of the public half, if it has one of its own."""
+    constraints: Mapping[str, Constraints] = field(default_factory=dict)
+    """The constraints by half."""
 
 
 def check_spec(spec: KeySpec) -> None:

@@ -39,6 +39,9 @@ class FakeObjects:
             return {"modulus": key.modulus, "public_exponent": b"\1\0\1"}
         return {"value": key.identity.label} if self._own.count(key) else {}
 
+    def constraints(self, key: Key) -> Mapping[str, str]:
+        return {}
+
     def create(self, template: Template) -> Key:
         made = _made(template)
         for keys in self._lists():
