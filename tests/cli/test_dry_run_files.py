@@ -109,6 +109,11 @@ OWN_SCENES = {
     "client add": Scene("client add app1", world=with_kms),
     "client fix": Scene("client fix app1", world=with_kms),
     "key set": Scene(f"key set kek trusted=true {END}"),
+    "key cert import": Scene(
+        "key cert import --key web --on alpha web.crt",
+        ("key generate ec --label web --on alpha", "key selfsign web --subject CN=a.test --out web.crt --on alpha"),
+        scenes.real,
+    ),
     "user mfa enrol": Scene(f"user mfa enrol ann --key rsa.pem {END}"),
     "integration apply": Scene(
         "integration apply web --host app1 --server-name a.test --key web --product nginx --on alpha",
@@ -143,6 +148,7 @@ SETUPS = {
     ("integration apply", "--ca-cert"): ("--ca-key ca --ca-cert issuer.crt",),
 }
 """The options and causes with which a verb reads the file of an option."""
+INPUTS.remove(("key cert import", "--passphrase-file"))  # it is read only for an encrypted keystore
 CASES = sorted((verb, option) for verb, option in INPUTS if option not in NO_INPUT_FILE)
 
 

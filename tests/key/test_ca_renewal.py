@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from support.integration.service_world import ServiceWorld
-from support.key.holders import Holder, purposes
+from support.key.holders import Holder, hosts, purposes
 from support.key.outside_ca import as_pem
 
 pytestmark = pytest.mark.extended
@@ -43,9 +43,9 @@ def import_key(world, holder, label, *certificates):
     return world.do(f"key import key.pem --label {label} --for sign")
 
 
-def import_certificates(world, options, *certificates):
+def import_certificates(world, options, *certificates, code=0):
     Path("new.pem").write_bytes(as_pem(list(certificates)))
-    return world.do(f"key cert import new.pem {options}")
+    return world.do(f"key cert import new.pem {options}", code)
 
 
 def identifier_of(ran):
@@ -130,10 +130,95 @@ def test_the_warning_of_a_break_has_the_way_back_which_gets_none(world):
     old = SIGNER.certificate(ISSUING, days=5)
     import_key(world, SIGNER, "signer", old)
     new = SIGNER.certificate(ISSUING, purposes(x509.ExtendedKeyUsageOID.SERVER_AUTH))
-    said = import_certificates(world, "--key signer --replace", new).err
+    said = import_certificates(world, "--key signer --replace --allow-break wanted", new).err
+    assert "wanted" in [record.get("allow_break") for record in world.journal.written]
     (way_back,) = re.findall(r"warning: .*another purpose.*; to go back: hsmctl (.*)", said)
     assert "warning" not in world.do(way_back).err
     assert world.do("key cert export signer").out.encode() == as_pem([old])
+
+
+@pytest.mark.parametrize("option", ["", "--dry-run"])
+def test_a_mistyped_name_is_refused_before_anything_changes(world, option):
+    old = SIGNER.certificate(ISSUING, hosts("www.example.com"))
+    import_key(world, SIGNER, "signer", old)
+    new = SIGNER.certificate(ISSUING, hosts("www.exmaple.com"))
+    refused = import_certificates(world, f"--key signer --replace {option}", new, code=5)
+    assert "not valid for www.example.com" in refused.out + refused.err
+    assert world.do("key cert export signer").out.encode() == as_pem([old])
+
+
+def test_a_ca_with_another_subject_is_refused(root):
+    renamed = ROOT.certificate(subject="CN=Root 2")
+    assert "will not verify" in import_certificates(root, "--key root --replace", renamed, code=5).err
+
+
+def test_going_back_to_fewer_names_needs_no_override(world):
+    old = SIGNER.certificate(ISSUING, hosts("a.test"))
+    import_key(world, SIGNER, "signer", old)
+    new = SIGNER.certificate(ISSUING, hosts("a.test", "b.test"))
+    said = import_certificates(world, "--key signer --replace", new).err
+    world.do(re.search("to go back: hsmctl (.*)", said)[1])
+    assert world.do("key cert export signer").out.encode() == as_pem([old])
+
+
+@pytest.mark.parametrize(
+    ("options", "steps", "code"),
+    [
+        ("--key signer --replace --chain", 4, 0),
+        ("--key signer --label second --chain", 3, 0),
+        ("--key signer --label second", 1, 0),
+        ("--key signer", None, 5),
+    ],
+)
+def test_a_dry_run_has_the_result_of_the_real_run_and_changes_nothing(world, options, steps, code):
+    import_key(world, SIGNER, "signer", SIGNER.certificate(ISSUING))
+    objects = world.real["alpha"].objects.find({})
+    records = len(world.journal.written)
+    chain = [SIGNER.certificate(ISSUING, days=900), *CHAIN]
+    plan = import_certificates(world, f"{options} --dry-run -o json", *chain, code=code)
+    assert code or (len(plan.document["data"]["steps"]), plan.document["changed"]) == (steps, False)
+    assert world.real["alpha"].objects.find({}) == objects
+    assert not [record for record in world.journal.written[records:] if record["kind"].startswith("key-")]
+    import_certificates(world, options, *chain, code=code)
+
+
+ONLY_PARTNER = x509.NameConstraints([x509.DNSName("partner.test")], None)
+ONLY_SHOP = x509.NameConstraints([x509.DNSName("shop.partner.test")], None)
+ONLY_CODE = purposes(x509.ExtendedKeyUsageOID.CODE_SIGNING)
+
+
+def extensions_of(ran):
+    load = x509.load_pem_x509_csr if "REQUEST" in ran.out else x509.load_pem_x509_certificate
+    return [extension.value for extension in load(ran.out.encode()).extensions]
+
+
+@pytest.mark.parametrize(
+    ("requested", "stored", "kept"),
+    [
+        ([ONLY_PARTNER, ONLY_CODE], [], [ONLY_PARTNER, ONLY_CODE]),
+        ([], [ONLY_PARTNER, ONLY_CODE], [ONLY_PARTNER, ONLY_CODE]),
+        ([ONLY_SHOP], [ONLY_PARTNER], [ONLY_SHOP]),
+        ([x509.InhibitAnyPolicy(0)], [], [x509.InhibitAnyPolicy(0)]),
+    ],
+)
+def test_a_ca_keeps_the_limits_of_its_request_or_else_of_its_stored_certificate(root, requested, stored, kept):
+    import_certificates(root, "--label issuing", ISSUING.certificate(ROOT, *stored))
+    write_request(ISSUING, *requested)
+    issued = root.do("key issue root request.pem --for ca")
+    assert all(limit in extensions_of(issued) for limit in kept)
+    assert "warning" not in issued.err
+    assert not any(limit in extensions_of(root.do("key issue root request.pem --for client")) for limit in kept)
+
+
+def test_the_purposes_of_the_operator_beat_those_of_a_cas_request(root):
+    write_request(ISSUING, ONLY_CODE)
+    assert ONLY_CODE not in extensions_of(root.do("key issue root request.pem --for ca --for server"))
+
+
+@pytest.mark.parametrize("verb", ["selfsign root --ca", "csr root"])
+def test_a_root_keeps_its_own_name_constraints(world, verb):
+    import_key(world, ROOT, "root", ROOT.certificate(None, ONLY_PARTNER))
+    assert ONLY_PARTNER in extensions_of(world.do(f"key {verb} --subject {ROOT.subject}"))
 
 
 def test_the_file_of_last_year_is_a_break(world):
@@ -189,9 +274,9 @@ def test_an_issuer_that_does_not_continue_the_stored_one_is_not_advised_in_its_p
 
 
 @pytest.mark.usefixtures("changed_issuer")
-@pytest.mark.parametrize(("label", "is_warned"), [("signer-ca-1", True), ("next", False)])
-def test_a_deletion_knows_which_key_identifier_a_chain_needs(world, label, is_warned):
-    assert ("breaks the chain" in world.do(f"key delete {label} --dry-run").out) is is_warned
+@pytest.mark.parametrize(("label", "is_refused"), [("signer-ca-1", True), ("next", False)])
+def test_a_deletion_knows_which_key_identifier_a_chain_needs(world, label, is_refused):
+    assert ("breaks the chain" in world.do(f"key delete {label} --dry-run", 5 * is_refused).out) is is_refused
 
 
 @pytest.mark.parametrize("has_key_in_file", [True, False])

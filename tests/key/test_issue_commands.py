@@ -144,8 +144,7 @@ def test_a_request_for_code_signing_without_a_host_is_told_its_option(world):
     [
         (["basicConstraints=CA:TRUE,pathlen:2"], "--for ca"),
         (["basicConstraints=CA:TRUE,pathlen:2", "extendedKeyUsage=serverAuth"], ""),
-        (["basicConstraints=CA:TRUE,pathlen:0", "extendedKeyUsage=codeSigning,clientAuth"], "--for ca"),
-        (["extendedKeyUsage=codeSigning"], "--for ca"),
+        (["basicConstraints=CA:TRUE,pathlen:0", "extendedKeyUsage=codeSigning,clientAuth"], "--for ca --for client"),
         (["2.5.29.32=DER:300c300406022a03300406022a04"], ""),  # the policies 1.2.3 and 1.2.4
         (["crlDistributionPoints=URI:http://a.test/1.crl,URI:http://b.test/1.crl"], ""),
         (["authorityInfoAccess=caIssuers;URI:http://a.test/ca.cer,OCSP;URI:http://a.test/?a&b"], ""),
@@ -164,8 +163,6 @@ def test_the_options_of_the_warnings_keep_what_was_requested(world, extensions, 
     [
         ("basicConstraints=CA:TRUE", "no limit on the path length, but the certificate has 0"),
         ("basicConstraints=CA:FALSE", "omit --for ca"),
-        ("extendedKeyUsage=timeStamping", "limits the CA to timeStamping, but the certificate has no such limit"),
-        ("nameConstraints=permitted;DNS:test", "nameConstraints, which hsmctl does not issue"),
     ],
 )
 def test_a_warning_names_what_a_ca_gets_instead(world, extension, says):

@@ -45,6 +45,10 @@ def warnings(site, line):
     return "\n".join(warning for warning in found if "no backup" not in warning)
 
 
+def refusal(site, line):
+    return " ".join(site.key(f"{line} --dry-run", (ExitCode.CONFLICT,)).out.split())
+
+
 def paste(site, text):
     (command,) = re.findall(r"hsmctl key (.*)", text)
     return site.key(command)
@@ -58,9 +62,6 @@ def labels(site, on=""):
 @pytest.mark.parametrize(
     ("line", "says"),
     [
-        ("delete --filter first* --now test", "breaks the chain of second,"),
-        (f"delete {ISSUER}", "breaks the chain of first, second,"),
-        ("delete first-ca-2", "breaks the chain of first, second,"),
         (f"rename {ISSUER} issuing", "first-ca-1 is an issuer of first, second;"),
         ("rename first shop --pair", "the issuer first-ca-2 of first keeps its label"),
         ("copy second", "lacks the issuers first-ca-1, first-ca-2 of second,"),
@@ -71,25 +72,47 @@ def test_a_plan_names_the_keys_that_it_affects(site, line, says):
     assert says in warnings(site, line)
 
 
+@pytest.mark.usefixtures("ca")
+@pytest.mark.parametrize("issuer", [ISSUER, "first-ca-2"])
+def test_an_issuer_that_a_key_needs_is_deleted_only_with_the_override(site, issuer):
+    assert "breaks the chain of first, second:" in refusal(site, f"delete {issuer}")
+    site.key(f"delete {issuer} --allow-break test")
+    assert len(labels(site)) == 3
+
+
+@pytest.mark.usefixtures("ca")
+def test_the_refusal_of_a_filter_prints_the_deletion_of_the_rest(site):
+    said = site.key("delete --filter first* --now test", (ExitCode.CONFLICT,)).err
+    assert "breaks the chain of second:" in said
+    site.key(re.search(r"hsmctl key (delete .*)", said)[1] + " --now test")
+    assert labels(site) == ["first-ca-1", "first-ca-2", "second"]
+
+
+def test_an_expired_certificate_needs_no_issuer(site):
+    site.plant("ec", "first")
+    certify(site, OutsideCa("Issuing", OutsideCa("Root")), "first", days=-1)
+    site.key(f"delete {ISSUER}")
+
+
 def test_every_affected_key_is_named(site, ca):
     for name in "abcd":
         site.plant("ec", name)
         certify(site, ca, name, f"--label certificate-{name}")
-    assert "chain of a, b, c, d, first, second," in warnings(site, f"delete {ISSUER}")
+    assert "chain of a, b, c, d, first, second:" in refusal(site, f"delete {ISSUER}")
 
 
 @pytest.mark.parametrize(("days", "breaks"), [(4000, False), (-1, True)])
 def test_a_valid_certificate_of_the_same_ca_keeps_the_chain(site, ca, days, breaks):
     ca.renew(days)
     store_ca(site, ca, "renewed")
-    assert ("breaks the chain" in warnings(site, f"delete {ISSUER}")) is breaks
+    assert ("breaks the chain" in (refusal if breaks else warnings)(site, f"delete {ISSUER}")) is breaks
 
 
 @pytest.mark.usefixtures("ca")
 def test_a_ca_with_the_same_name_and_another_key_is_no_issuer(site):
     store_ca(site, OutsideCa("Issuing", OutsideCa("Root")), "namesake")
     assert not warnings(site, "delete namesake")
-    assert "breaks the chain" in warnings(site, f"delete {ISSUER}")
+    assert "breaks the chain" in refusal(site, f"delete {ISSUER}")
 
 
 @pytest.mark.usefixtures("ca")

@@ -30,7 +30,7 @@ from hsmctl.key.changing.planning import (
     ChooseKeys,
     count_or_name,
 )
-from hsmctl.key.finding.chain_warnings import deletion_warnings
+from hsmctl.key.finding.chain_warnings import chain_checks, deletion_warnings
 from hsmctl.key.finding.cli_reports import ClusterKeys, is_same_key, report_by_reference
 from hsmctl.key.finding.stored_chains import find_chains
 from hsmctl.key.linter import KeyLinter
@@ -123,7 +123,7 @@ class KeyDeletion(Service):
             for key in halves
             if differing_values(key, {"destroyable": True})
         )
-        preconditions += deletion_checks
+        preconditions += (*chain_checks(selected, keys, self.clock.now()), *deletion_checks)
         summary = self.journal.summary()
         delete = partial(Command, "key delete", cluster=SAME_CLUSTER)
         disabling_record = disabled_keys(summary.records_of(*DISABLING_RECORDS), token.identity)
@@ -133,7 +133,7 @@ class KeyDeletion(Service):
             *self._backup_warnings(scope, keys, selected),
             *import_warnings(summary.records_of(IMPORT_RECORD), selected),
             *left_behind_warnings(selected, keys, "not deleted", delete, parts=retired_certificates(selected, keys)),
-            *deletion_warnings(selected, keys, self.clock.now()),
+            *deletion_warnings(selected, keys),
             *certificate_warnings,
             _shared_keys_warning(reports),
         )

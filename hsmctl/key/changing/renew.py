@@ -29,6 +29,7 @@ from hsmctl.key.io.certificates import certified_key, validity_warnings
 from hsmctl.key.io.chains import readable_certificates
 from hsmctl.key.io.continuity import Break, BreakKind, Continuity
 from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.io.namesakes import new_namesakes
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.renewal import RENAME_RECORD, Replacement, choose_replacement
 from hsmctl.key.using.certificates import KeyCertificates
@@ -125,7 +126,7 @@ class CertificateRenewal(Service):
     ) -> tuple[list[Break], list[str]]:
         """Refuse a renewal that would stop applications, or that a hold forbids; return its breaks, and other warnings.
 
-        A saved certificate need not be valid any more, or there would be no way back.
+        A saved certificate need not be valid any more, and its breaks need no override, or there would be no way back.
         """
         old = renewal.replacement.old
         if old is None:
@@ -158,7 +159,9 @@ class CertificateRenewal(Service):
             why = f"Java and jarsigner need its new issuer {issuer}, which is neither stored nor in the file"
             raise _refusal(old, why, "add the issuer's certificate to the file, and give --chain")
         breaks = continuity.replacement_breaks(old_certificate, new_certificate)
-        return [fault for fault in breaks if not (is_way_back and fault.kind is BreakKind.END)]
+        if is_way_back:
+            return [fault._replace(needs_override=False) for fault in breaks if fault.kind is not BreakKind.END]
+        return list(breaks)
 
     def save(self, old_chain: Sequence[Key]) -> Path:
         """Write a certificate and its issuers to a file in the state folder; raise Unreachable if that fails."""
@@ -171,21 +174,39 @@ class CertificateRenewal(Service):
             raise Unreachable(what, reason(error), "make that folder writable, with free space") from error
         return path
 
-    def run(self, renewal: Renewal, *, chain: bool, seconds: float) -> Renewed:
+    def rehearse(self, renewal: Renewal, *, chain: bool) -> tuple[list[Imported], list[str]]:
+        """Make the checks of `run`. Return what it would store, and warnings of CAs that Java could confuse."""
+        certificate, _ = self._checked_import(renewal, chain=chain)
+        old = renewal.replacement.old
+        before = [key.der for key in renewal.objects if key.is_certificate]
+        own, *issuers = certificate.certificates
+        added = [issuer for issuer in issuers if issuer.template["value"] not in before]
+        if old is None:
+            return added, []
+        ders = [bytes(part.template["value"]) for part in (own, *added)]
+        after = readable_certificates([*ders, *(der for der in before if der != old.der)])
+        pair = readable_certificates([ders[0], old.der])
+        namesakes = new_namesakes(pair[0], after, pair[1], readable_certificates(before)) if pair[1:] else []
+        return [own, *added], [found.says for found in namesakes]
+
+    def _checked_import(self, renewal: Renewal, *, chain: bool) -> tuple[Imported, ImportOptions]:
+        certificate = renewal.certificate
+        if not chain:
+            certificate = replace(certificate, certificates=certificate.certificates[:1])
+        _, key_id, label = renewal.replacement.identity
+        wanted = ImportOptions(label=label, key_id=key_id, allow_duplicate=True)
+        self.use(KeyImportExport).check_certificates([renewal.replica], certificate, wanted)
+        return certificate, wanted
+
+    def run(self, renewal: Renewal, *, chain: bool, seconds: float, allow_break: str = "") -> Renewed:
         """Store the new certificate and delete the old one.
 
         Raises Partial if the key is left with both.
         """
         replacement = renewal.replacement
-        certificate = renewal.certificate
-        if not chain:
-            certificate = replace(certificate, certificates=certificate.certificates[:1])
-        _, key_id, label = replacement.identity
-        wanted = ImportOptions(label=label, key_id=key_id, allow_duplicate=True)
-        importer = self.use(KeyImportExport)
-        importer.check_certificates([renewal.replica], certificate, wanted)
+        certificate, wanted = self._checked_import(renewal, chain=chain)
         with self.connection.token_opener.open_first([renewal.replica], seconds) as (replica, token):
-            stored = importer.store_chain(replica, token, certificate, wanted)
+            stored = self.use(KeyImportExport).store_chain(replica, token, certificate, wanted, allow_break)
             if replacement.old is not None:
                 try:
                     for surplus in (*replacement.strays, replacement.old):

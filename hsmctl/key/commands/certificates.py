@@ -17,9 +17,12 @@ from pathlib import Path
 import click
 
 from hsmctl.base.command import Command, OptionValue, fill_blank
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize, short_label
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.cli.change import allow_break_option
+from hsmctl.cli.change_view import plan_document, plan_view
 from hsmctl.cli.parameters import Completed, Rare, if_missing_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -43,8 +46,9 @@ from hsmctl.key.creating.if_missing import ExistingKeys, check_no_duplicate
 from hsmctl.key.creating.importing import KeyImportExport
 from hsmctl.key.finding.chain_warnings import with_way_back
 from hsmctl.key.io.certificates import is_signed_with_eddsa, validity_warnings
-from hsmctl.key.io.continuity import BreakKind
+from hsmctl.key.io.continuity import BreakKind, renewal_checks
 from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.issuing import LONGEST_PATH
 from hsmctl.key.rules.renewal import name_for_renewal, renewal_command
@@ -224,6 +228,8 @@ def _missing_san_warnings(what: str, subject: CertificateSubject) -> tuple[str, 
 @click.option(
     "--allow-duplicate", cls=Rare, is_flag=True, help="Store the certificate even if its label is already in use."
 )
+@click.option("--dry-run", is_flag=True, help="Show the plan without changing anything.")
+@allow_break_option
 @if_missing_option
 @passphrase_option
 @break_glass_option
@@ -237,7 +243,9 @@ def import_certificate(
     key: str | None,
     passphrase_file: Path | None,
     break_glass: str,
+    allow_break: str,
     *,
+    dry_run: bool,
     chain: bool,
     replace: bool,
     allow_duplicate: bool,
@@ -248,7 +256,8 @@ def import_certificate(
     Of a chain or a keystore, the certificate of --key is stored, and with --chain its issuers too.
 
     With --replace it gets the label and id of the key's old certificate, which is saved to a file and then deleted. If
-    the key has several certificates, --label names the one to replace.
+    the key has several certificates, --label names the one to replace. It is refused if the new certificate drops a
+    name or a purpose, or if what a CA has issued would no longer verify.
     """
     if replace and key is None:
         raise UsageError("--replace", "it renews the certificate of a key", "add --key KEY; for an issuer, omit it")
@@ -258,7 +267,11 @@ def import_certificate(
         raise UsageError(
             "the certificate has no name", "neither its key nor a label was given", "add --key KEY or --label NAME"
         )
-    check_change_allowed(session, choice, break_glass)
+    if dry_run:
+        session.out.changed = False
+        session.check_account(choice.cluster)
+    else:
+        check_change_allowed(session, choice, break_glass)
     connection = session.connection
     file_certificates = KeyFormats().certificates(
         read_all(file, "certificate", choice.seconds, is_x509=True), passphrase_reader(session, file, passphrase_file)
@@ -269,7 +282,9 @@ def import_certificate(
         choice = choice.narrow_to_uri(key_name.uri)
     if key_name and replace:
         with _filling_in_file(session):
-            return _renew(session, choice, file, file_certificates, key_name, label, chain=chain)
+            return _renew(
+                session, choice, file, file_certificates, key_name, label, allow_break, chain=chain, dry_run=dry_run
+            )
     replicas = choice.single_token()
     key_id = b""
     new_label = (label or "").encode(errors="surrogateescape")
@@ -290,6 +305,8 @@ def import_certificate(
     if chain:
         certificate = certificate_with_chain
     with _filling_in_file(session):
+        if dry_run:
+            return _rehearse(session, choice, certificate, import_options, if_missing=if_missing, with_id=bool(key))
         stored, *issuers = _store(
             session, choice, certificate, import_options, if_missing=if_missing, with_id=bool(key)
         )
@@ -308,6 +325,57 @@ def import_certificate(
     return show_imported(
         session, choice, CERTIFICATE_IMPORTED, stored, certificate.says, None, issuers, warnings=warnings
     )
+
+
+def _rehearse(
+    session: Session,
+    choice: TokenChoice,
+    certificate: Imported,
+    wanted: ImportOptions,
+    *,
+    if_missing: bool,
+    with_id: bool,
+) -> int:
+    """Show the plan of an import without --replace."""
+    replicas = choice.single_token()
+    use = session.connection.use
+    if if_missing:
+        check_no_duplicate(allow_duplicate=wanted.allow_duplicate)
+    added = []
+    if not (if_missing and use(ExistingKeys).find_imported(replicas, certificate, wanted, with_id=with_id)):
+        added = use(KeyImportExport).rehearse(replicas, certificate, wanted, seconds=choice.seconds)
+    warnings = validity_warnings(certificate, session.connection.clock.now())
+    return _show_plan(session, replicas[0], f"import the certificate {text(wanted.label)}", added, (), (), warnings)
+
+
+def _show_plan(
+    session: Session,
+    replica: Replica,
+    title: str,
+    added: Sequence[Imported],
+    deleted: Sequence[Key],
+    checks: Sequence[Precondition],
+    warnings: Sequence[str],
+) -> int:
+    """Answer a dry run like those of other changes. The plan is only shown: an import is no operation."""
+    context = session.connection.context
+    plan = Plan(
+        title=title,
+        region=context.region or "",
+        account=context.account_id or "",
+        made_at=session.connection.clock.now(),
+        cluster_id=replica.cluster_id or None,
+        subject="" if replica.cluster_id else replica.name,
+        noun="key",
+        steps=(
+            *(Step(action="store-certificate", says=f"store the certificate {part.says}") for part in added),
+            *(Step(action=KeyAction.DELETE_KEY, says=f"delete the earlier certificate {old.title}") for old in deleted),
+        ),
+        preconditions=tuple(checks),
+        warnings=tuple(warnings),
+    )
+    code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
+    return session.show(plan_view(plan, session.out.runnable), plan_document(plan), code=code)
 
 
 def _store(
@@ -342,8 +410,10 @@ def _renew(
     in_file: Sequence[Imported],
     name: KeyName,
     label: str | None,
+    allow_break: str,
     *,
     chain: bool,
+    dry_run: bool,
 ) -> int:
     """Run `key cert import --replace`. The way back is printed before anything changes."""
     from hsmctl.key.changing.renew import CertificateRenewal  # slow to import
@@ -352,7 +422,17 @@ def _renew(
     old_label = None if label is None else label.encode(errors="surrogateescape")
     renewal = service.prepare(choice.single_token(), name, old_label, in_file, choice.seconds)
     breaks, warnings = service.check(renewal, name, file, chain=chain, seconds=choice.seconds)
+    fix = "ask the CA for a certificate like the stored one"
+    checks = [check.waived_by(allow_break) for check in renewal_checks(renewal.key.title, breaks, fix)]
     old_chain = renewal.old_chain
+    if dry_run:
+        added, namesakes = service.rehearse(renewal, chain=chain)
+        warnings += (*(fault.says for fault in breaks if not fault.needs_override), *namesakes)
+        deleted = [*renewal.replacement.strays, *old_chain[:1]]
+        title = f"renew the certificate of {renewal.key.title}"
+        return _show_plan(session, renewal.replica, title, added, deleted, checks, warnings)
+    for check in checks:
+        check.check()
     if old_chain:
         options: dict[str, OptionValue] = {"--chain": bool(old_chain[1:])}
         if renewal.has_several:
@@ -364,7 +444,9 @@ def _renew(
         warnings += (fault.says for fault in ordinary)
         warnings += with_way_back([fault.says for fault in breaks if fault not in ordinary], way_back)
     try:
-        (stored, *issuers), later_warnings, notes = service.run(renewal, chain=chain, seconds=choice.seconds)
+        (stored, *issuers), later_warnings, notes = service.run(
+            renewal, chain=chain, seconds=choice.seconds, allow_break=allow_break if checks else ""
+        )
     except KeyboardInterrupt:
         session.out.say("the key may now have both certificates; to finish, run the same command again")
         raise

@@ -134,9 +134,10 @@ def issue_certificate(
 ) -> int:
     """Issue the certificate for a signing request (CSR) with a CA key in a cluster or token.
 
-    Only the public key, the subject and the alternative names are taken from the request. The options decide the rest,
-    and a warning names each extension that was left out or changed. --for and the addresses can be repeated. The
-    certificate never expires after its CA, and it is recorded in the journal.
+    The request gives the public key, the subject and the alternative names. A CA also keeps the limits of its request,
+    or else of its stored certificate, such as name constraints. The options decide the rest, and a warning names each
+    extension that was left out or changed. --for and the addresses can be repeated. The certificate never expires after
+    its CA, and it is recorded in the journal.
     """
     name = choice.key_name(key)
     ca_first = sorted(dict.fromkeys(purposes), key=lambda purpose: purpose != CertificateProfile.CA)

@@ -47,6 +47,7 @@ from hsmctl.key.rules.import_templates import (
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.key.token_errors import explain_certificate_storage, explain_unsupported_type
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.cloudhsm import CloudHsmToken
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Value
@@ -167,10 +168,35 @@ class KeyImportExport(Service):
                 replicas, "import the certificates", partial(CloudHsmToken.import_limit, template=template)
             )
 
-    def store_chain(self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> tuple[Key, ...]:
-        """Store what an open token lacks of a certificate and its issuers, without checking the label; return all."""
+    def rehearse(
+        self, replicas: Sequence[Replica], imported: Imported, wanted: ImportOptions, *, seconds: float
+    ) -> list[Imported]:
+        """Make the checks of a certificate's import, and return the certificates that it would store."""
+        template = import_template(imported, wanted)
+        self.use(CloudHsmLimits).check(replicas, f"import {imported.says}", lambda hsm: hsm.import_limit(template))
+        self.check_certificates(replicas, imported, wanted)
+
+        def read(replica: Replica, token: Token) -> list[Imported]:
+            if why_none := KeySearch.for_token(token).why_no_certificates:
+                raise Conflict(f"cannot store certificates on {replica.name}", *why_none)
+            if not (imported.certificates and _find_stored_certificate(token, template, wanted)):
+                self._check_name(replica, token, imported, wanted)
+            parts = zip(imported.certificates, certificate_templates(imported, wanted), strict=True)
+            missing = [part for part, named in parts if not _find_stored_certificate(token, named, wanted)]
+            return missing if imported.certificates else [imported]
+
+        return self.connection.token_opener.read(replicas, seconds, read)
+
+    def store_chain(
+        self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions, allow_break: str = ""
+    ) -> tuple[Key, ...]:
+        """Store what an open token lacks of a certificate and its issuers, without checking the label; return all.
+
+        Args:
+            allow_break: The reason with which the operator has overridden a check, for the journal.
+        """
         fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id}
-        details = {"class": imported.object_class, "algorithm": imported.says}
+        details = {"class": imported.object_class, "algorithm": imported.says, "allow_break": allow_break or None}
         self.journal.append("key-import", {**fields, **details, "break_glass": self.connection.check_may_write()})
         with (
             track_creation_request(wanted.label),

@@ -14,6 +14,7 @@ from functools import reduce
 from itertools import count
 
 from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.change.rules.precondition import Precondition
 from hsmctl.key.finding.stored_chains import StoredChains, certificates_of
 from hsmctl.key.rules.import_templates import issuer_label
 from hsmctl.token.rules.key import Key, ObjectClass, text
@@ -21,9 +22,12 @@ from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.stored_certificate import is_ca_certificate
 from hsmctl.token.rules.whole_key import WholeKey, private_keys, retired_certificates, whole_keys
 
+_MOST_NAMED = 10
+"""The most objects that a suggested deletion names."""
 
-def deletion_warnings(selected: Sequence[Key], objects: Sequence[Key], now: datetime) -> Iterator[str]:
-    """Yield what the keys that stay would lose, and the issuers that nothing needs any more."""
+
+def deletion_warnings(selected: Sequence[Key], objects: Sequence[Key]) -> Iterator[str]:
+    """Yield the own certificates that the keys that stay would lose, and the issuers that nothing needs any more."""
     deleted = {key for key in selected if key.is_certificate}
     retired = [*(key for key in selected if key.is_certificate), *retired_certificates(selected, objects)]
     if not retired:
@@ -39,17 +43,45 @@ def deletion_warnings(selected: Sequence[Key], objects: Sequence[Key], now: date
             yield warning
         else:
             yield from _unfinished_renewal_warnings(whole, deleted, chains, objects)
-    holders = _holders(objects)
-    losses: dict[tuple[Key, ...], list[Key]] = {}
-    for certificate in _in_use(chains.issued_by(deleted), retired, holders):
-        if lost := chains.lost_issuers(certificate, deleted, now):
-            losses.setdefault(tuple(lost), []).append(certificate)
-    for issuers, certificates in losses.items():
-        yield (
-            f"this breaks the chain of {_owners(certificates, holders)}, which Java and jarsigner need; to keep it, "
-            f"leave out {_issuers(issuers)}"
-        )
     yield from _unused_issuer_warnings(retired, deleted, awaiting_renewal, objects, chains)
+
+
+def chain_checks(selected: Sequence[Key], objects: Sequence[Key], now: datetime) -> Iterator[Precondition]:
+    """Refuse a deletion that takes an issuer from a certificate that stays, unless one of the two has expired."""
+    deleted = {key for key in selected if key.is_certificate}
+    if not deleted:
+        return
+    chains = StoredChains(objects)
+    holders = _holders(objects)
+    retired = [*deleted, *retired_certificates(selected, objects)]
+    losses = {
+        certificate: lost
+        for certificate in _in_use(chains.issued_by(deleted), retired, holders)
+        if (lost := chains.lost_issuers(certificate, deleted, now))
+        and not any(_has_expired(member, now) for member in (certificate, *lost))
+    }
+    if not losses:
+        return
+    needed = [issuer for issuer in selected if any(issuer in lost for lost in losses.values())]
+    fix = f"leave out {_issuers(needed)}"
+    rest = [key for key in selected if key not in needed]
+    if not rest:
+        fix = "first renew or delete the certificates that need it"
+    elif len(rest) <= _MOST_NAMED:
+        fix += ": " + Command("key delete", *map(exact_uris(objects), rest), cluster=SAME_CLUSTER)
+    yield Precondition.breaking(
+        what="every certificate that stays keeps its issuers",
+        problem=f"this breaks the chain of {_owners(losses, holders)}",
+        why=f"Java and jarsigner need {_issuers(needed)}",
+        fix=fix,
+        harmed=(hashlib.sha256(certificate.der).hexdigest()[:16] for certificate in losses),
+    )
+
+
+def _has_expired(certificate: Key, now: datetime) -> bool:
+    from hsmctl.key.io.certificates import validity_period  # loads cryptography
+
+    return validity_period(certificate.der)[1] < now
 
 
 def leftover_issuer_notes(old: Key, objects: Sequence[Key], advised: Sequence[Key]) -> Iterator[str]:

@@ -1,13 +1,13 @@
-"""Keeps the name and key identifier of a CA when its key gets another certificate.
+"""Keeps the name, key identifier and limits of a CA when its key gets another certificate.
 
-Every certificate that the CA has issued refers to it by both. Tools compute the identifier in different ways, so it
-cannot be derived from the key again.
+Every certificate that the CA has issued refers to it by the first two. Tools compute the identifier in
+different ways, so it cannot be derived from the key again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 
 from cryptography import x509
 
@@ -18,6 +18,17 @@ from hsmctl.key.io.chains import readable_certificates
 from hsmctl.key.io.continuity import acts_as_ca
 from hsmctl.key.io.subjects import subject_difference
 
+_LIMITS = (x509.NameConstraints, x509.ExtendedKeyUsage, x509.PolicyConstraints, x509.InhibitAnyPolicy)
+"""The extensions that restrict what a CA can vouch for."""
+CaLimits = Mapping[x509.ObjectIdentifier, tuple[x509.ExtensionType, bool]]
+"""Extensions by their OID, each with whether it is critical."""
+
+
+def limits_in(source: x509.Certificate | x509.CertificateSigningRequest) -> CaLimits:
+    """Return the limits of a CA's certificate or request. RFC 5280 makes all but the extended key usage critical."""
+    values = filter(None, (extension(source, kind) for kind in _LIMITS))
+    return {value.oid: (value, not isinstance(value, x509.ExtendedKeyUsage)) for value in values}
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CaIdentity:
@@ -26,6 +37,8 @@ class CaIdentity:
     subject: x509.Name
     identifier: x509.SubjectKeyIdentifier | None = None
     """That of the key's CA certificate; None if there is none."""
+    limits: CaLimits = field(default_factory=dict)
+    """Those of the key's CA certificate."""
     warnings: tuple[str, ...] = ()
 
     @classmethod
@@ -52,6 +65,6 @@ class CaIdentity:
                 f"what this CA has issued will not verify under the new certificate: {difference}; to continue the "
                 f"stored certificate, give --subject {shell_word(earlier_subject.rfc4514_string())}"
             )
-            return cls(subject=subject, identifier=identifier, warnings=(warning,))
+            return cls(subject=subject, identifier=identifier, limits=limits_in(earlier), warnings=(warning,))
         # The stored name also has its ASN.1 string types, which some verifiers compare.
-        return cls(subject=earlier_subject, identifier=identifier)
+        return cls(subject=earlier_subject, identifier=identifier, limits=limits_in(earlier))

@@ -264,9 +264,8 @@ def _leaf_breaks(old: x509.Certificate, new: x509.Certificate, purpose: _Purpose
         subjects = f"{_name(new) or 'none'} instead of {_name(old) or 'none'}"
         yield Break(BreakKind.SUBJECT, f"the new certificate has another subject: {subjects}")
     if is_authority(new) and not is_authority(old):
-        says = "the new certificate is a CA certificate, and the old one was not"
-        yield Break(BreakKind.PURPOSE, says, needs_override=True)
-    elif why := _lost_usage(old, new, "digitalSignature"):
+        yield Break(BreakKind.PURPOSE, "the new certificate is a CA certificate, and the old one was not")
+    if why := _lost_usage(old, new, "digitalSignature"):
         yield Break(BreakKind.PURPOSE, f"the new certificate has another purpose: {why}", needs_override=True)
     elif why := _lost_purposes(old, new, purpose):
         is_lost = not _stays_a_server(old, new)

@@ -1,7 +1,8 @@
 """Compares the extensions that a certificate signing request asks for with those that `key issue` grants.
 
-hsmctl does not copy a request's extensions: the operator's options decide what a certificate permits. `issuing.py` uses
-this file to warn about each extension that was left out or changed, and to suggest the options that keep it.
+Of a request's extensions, hsmctl copies only those that limit a CA: the operator's options decide what a certificate
+permits. `issuing.py` uses this file to warn about each extension that was left out or changed, and to suggest the
+options that keep it.
 """
 
 from __future__ import annotations
@@ -84,7 +85,8 @@ class RequestComparison:
 
     def warnings(self) -> Iterator[str]:
         """Yield what differs. Key identifiers, criticality and usages that the key cannot have do not count."""
-        for requested in self.request.extensions:
+        issued = [granted.value for granted in self.certificate.extensions]
+        for requested in (requested for requested in self.request.extensions if requested.value not in issued):
             match requested.value:
                 case x509.SubjectKeyIdentifier() | x509.AuthorityKeyIdentifier():
                     continue
@@ -118,16 +120,14 @@ class RequestComparison:
                 yield warning + self._advice((), levels)
 
     def _purposes(self, requested: x509.ExtendedKeyUsage) -> Iterator[str]:
-        issued = extension(self.certificate, x509.ExtendedKeyUsage)
+        issued = extension(self.certificate, x509.ExtendedKeyUsage) or ()
         wanted = requested_purposes(self.request)
         if self.order.is_for_ca and CertificateProfile.CA not in wanted:
             wanted.insert(0, CertificateProfile.CA)
         without_option = [oid for oid in requested if oid not in PURPOSE_OIDS.values()]
         advice = self._advice(wanted) if len(without_option) < len(requested) else ""
         asked = "the request's extendedKeyUsage"
-        if issued is None:
-            yield f"{asked} limits the CA to {names_of(requested)}, but the certificate has no such limit{advice}"
-        elif dropped := [purpose for purpose, oid in PURPOSE_OIDS.items() if oid in requested and oid not in issued]:
+        if dropped := [purpose for purpose, oid in PURPOSE_OIDS.items() if oid in requested and oid not in issued]:
             yield f"{asked} asks for {' and '.join(dropped)} use, which was left out{advice}"
         elif added := [oid for oid in issued if oid not in requested]:
             yield f"{asked} lacks {names_of(added)}, which the certificate permits{advice}"

@@ -32,7 +32,7 @@ class SelfSigned(NamedTuple):
 def signing_request(
     public: bytes, subject: CertificateSubject, sign: Sign, hash_name: str, stored: Sequence[bytes]
 ) -> SelfSigned:
-    """Create a certificate signing request. That of a CA asks for its key identifier."""
+    """Create a certificate signing request. That of a CA asks for its key identifier and its limits."""
     key = key_on_token(public, sign)
     identity = CaIdentity.of(public, parse_subject(subject.name), stored, ca=False)
     builder = x509.CertificateSigningRequestBuilder().subject_name(identity.subject)
@@ -42,6 +42,8 @@ def signing_request(
         raise UsageError("the subject is empty", "the request would have no name at all", "--subject CN=NAME")
     if identity.identifier:
         builder = builder.add_extension(identity.identifier, critical=False)
+    for limit, critical in identity.limits.values():
+        builder = builder.add_extension(limit, critical)
     request = builder.sign(key, own_signature_hash(key, hash_name))
     return SelfSigned(request.public_bytes(Encoding.PEM), identity.warnings)
 
@@ -72,5 +74,7 @@ def self_signed_certificate(
     )
     if names := alternative_names(subject.hosts, subject.uris, subject.emails):
         builder = builder.add_extension(names, critical=False)
+    for limit, critical in identity.limits.values() if ca else ():
+        builder = builder.add_extension(limit, critical)
     certificate = builder.sign(key, own_signature_hash(key, hash_name))
     return SelfSigned(certificate.public_bytes(Encoding.PEM), identity.warnings)

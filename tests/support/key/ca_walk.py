@@ -104,9 +104,9 @@ class CaWalk:
     def recent_roots(self) -> list[tuple[int, x509.Certificate]]:
         return list(enumerate(self._roots))[-3:]
 
-    def _own_verdicts(self) -> set[str]:
+    def _own_verdicts(self, instead: dict[str, x509.Certificate] | None = None) -> set[str]:
         """Say whether the device verifies for clients that are given the stored certificates of the own CAs."""
-        stored = self._stored()
+        stored = self._stored() | (instead or {})
         verifies = self.verifies(as_pem([self._device]), as_pem([stored["own-issuing"]]), stored["own-root"])
         return {"device"} if verifies else set()
 
@@ -218,6 +218,8 @@ class CaWalk:
         ran = self._run("integration apply web --cert site.pem")
         served = as_pem(chain) + self._served() if ran.code else self._served()
         lost = before - self.server_verdicts(served)
+        if mistake and not ran.code:
+            self.tally.wrong.append(f"server, {what}: a wrong extension was not refused")
         if self._judge(f"server, {what}{', wrong extension' * bool(mistake)}", [ran], lost, is_harmless=True):
             self._deliver("site", "whole")
             self.world.do("integration apply web --cert site.pem")
@@ -251,7 +253,11 @@ class CaWalk:
         renew = f"key cert import own.pem --key {name} --replace"
         before = self._own_verdicts()
         answers = [self._run(line) for line in (*lines, renew)]
-        if self._judge(f"{name}, {what}", answers, before - self._own_verdicts(), is_harmless=True):
+        refused = {name: x509.load_pem_x509_certificate(Path("own.pem").read_bytes())} if answers[-1].code else {}
+        lost = before - self._own_verdicts(refused)
+        if lost and not refused:
+            self.tally.wrong.append(f"{name}, {what}: not refused")
+        if self._judge(f"{name}, {what}", answers, lost, is_harmless=True):
             Path("own.pem").write_bytes(as_pem([self._own_certificate(name)]))
             self.world.do(renew)
 

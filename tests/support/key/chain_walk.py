@@ -125,13 +125,18 @@ class ChainWalk:
 
     def _run(self, line: str, *, may_announce: bool) -> str:
         logging.getLogger(__name__).warning("key %s", line)
-        ran = self._site.key(line)
+        ran = self._site.key(line, (ExitCode.OK, ExitCode.CONFLICT) if may_announce else (ExitCode.OK,))
         said = ran.out + ran.err
+        announced = said
+        if ran.code == ExitCode.CONFLICT:
+            assert "breaks the chain" in said, said
+            ran = self._site.key(f"{line} --allow-break test")
+            said = ran.out + ran.err
         before = self._rows
         self._rows = self._site.rows()
         changed = [row for row in (*before, *self._rows) if row not in before or row not in self._rows]
         stored = _certificates(self._rows)
-        warnings = " ".join(text for text in said.splitlines() if re.search("breaks the chain|loses its", text))
+        warnings = " ".join(text for text in announced.splitlines() if re.search("breaks the chain|loses its", text))
         for key in self._keys:
             if lost := [digest for digest in key.needs if digest not in stored]:
                 assert may_announce, said
@@ -141,7 +146,7 @@ class ChainWalk:
             labels = {key.name, f"{key.name}-pub", *([""] if key.is_alias else [])}
             if key.name in line or any(row["label"] in labels for row in changed):
                 self._try_name(key, said, with_certificate="delete" in line)
-        return said
+        return "\n".join(text for text in said.splitlines() if "leave out" not in text)
 
     def _try_name(self, key: KeyInUse, said: str, *, with_certificate: bool) -> None:
         assert self._site.key(f"export {key.name}").out == key.public_pem, said
