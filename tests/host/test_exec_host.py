@@ -11,7 +11,9 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from support.token.old_python import old_python
 
+from hsmctl.agent.multiplexer import WINDOW
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.host.client_host import ENDS_ON_HANG_UP, CommandResult
 from hsmctl.host.io.client_hosts import HostConnections
@@ -112,3 +114,61 @@ def test_connections_are_opened_from_the_host() -> None:
             stream.send(b"\0ping", soon())
             peer.sendall(peer.recv(5))
         assert (stream.receive(soon()), stream.receive(soon())) == (b"\0ping", b"")
+
+
+def counting(folder: Path, *command: str) -> tuple[str, ...]:
+    """A command that notes the process of each session in the file `sessions`."""
+    return ("sh", "-c", f'echo $$ >>{folder}/sessions; exec "$@"', "--", *command)
+
+
+def sessions(folder: Path) -> list[str]:
+    return (folder / "sessions").read_text().split()
+
+
+@pytest.mark.parametrize("version", ["", "3.6", "3.7", "3.9"])
+def test_one_session_carries_all_programs_and_connections(tmp_path: Path, version: str) -> None:
+    folder = f"{Path(old_python(version)).parent}:" if version else ""
+    command = counting(tmp_path, "env", f"PATH={folder}/usr/bin:/bin")
+    with closing(ExecHost("pod", command, soon())) as host, socket.create_server(("127.0.0.1", 0)) as server:
+        programs = [host.open_process(("cat",), soon()) for _ in range(3)]
+        streams = [host.open_stream(*server.getsockname(), soon()) for _ in range(32)]
+        assert not any(isinstance(stream, ConnectionFailure) for stream in streams)
+        assert host.open_terminal(("echo", "a"), soon()).receive(soon()).startswith(b"a")
+        for number, program in enumerate(programs):
+            program.send(b"%d" % number, soon())
+        assert [program.receive(soon()) for program in programs] == [b"0", b"1", b"2"]
+    assert len(sessions(tmp_path)) == 1
+
+
+def test_output_that_nobody_reads_is_limited_and_holds_up_nothing() -> None:
+    with closing(ExecHost("pod", PLAIN, soon())) as host:
+        flood = host.open_process(("yes",), soon())
+        noisy = f"head -c {2 * WINDOW} /dev/zero"
+        assert len(host.run(("sh", "-c", noisy), b"", soon(60)).stdout) == 2 * WINDOW
+        assert host.open_process(("sh", "-c", f"{noisy} >&2; echo a"), soon()).receive(soon(60)) == b"a\n"
+        assert len(flood.receive(soon())) < 2 * WINDOW
+
+
+def test_a_lost_session_ends_its_programs_and_is_started_again(tmp_path: Path) -> None:
+    with closing(ExecHost("pod", counting(tmp_path, *PLAIN), soon())) as host:
+        program = host.open_process(("cat",), soon())
+        os.kill(int(sessions(tmp_path)[0]), 9)
+        assert program.receive(soon()) == b""
+        assert host.run(("echo", "a"), b"", soon()).stdout == b"a\n"
+    assert len(sessions(tmp_path)) == 2
+    with pytest.raises(Unreachable):
+        host.run(("true",), b"", soon())
+    assert len(sessions(tmp_path)) == 2
+
+
+def test_a_program_that_ends_leaves_its_complaint() -> None:
+    with closing(ExecHost("pod", PLAIN, soon())) as host:
+        program = host.open_process(("sh", "-c", "echo why >&2"), soon())
+        assert (program.receive(soon()), program.complaint()) == (b"", "why")
+
+
+def test_a_python_that_cannot_multiplex_costs_only_sessions(tmp_path: Path) -> None:
+    (tmp_path / "python3").write_text('#!/bin/sh\n[ -z "$4" ]\n')
+    (tmp_path / "python3").chmod(0o755)
+    with with_only(tmp_path, "cat") as host:
+        assert host.run(("cat",), b"a", soon()).stdout == b"a"

@@ -84,8 +84,13 @@ class HostConnections:
         self._has_profile = bool(profile)
         self._shared = SharedHosts(idle_seconds)
 
-    def connect(self, name: str, deadline: float, *, extendable: bool = False) -> LocalHost | SshHost | ExecHost:
-        """Make a new connection to a host. With `extendable`, SSH's ConnectTimeout extends the deadline.
+    def connect(
+        self, name: str, deadline: float, *, extendable: bool = False
+    ) -> LocalHost | SshHost | ExecHost | HostLease:
+        """Connect to a host for probes. With `extendable`, SSH's ConnectTimeout extends the deadline.
+
+        SSH gets a new connection, whose round trip is measured. With `exec` the host itself measures the times, so the
+        shared session serves.
 
         Raises:
             Conflict: no client has this name.
@@ -93,8 +98,8 @@ class HostConnections:
             Denied: its host key is unknown, changed or revoked, or it refused the login.
             UsageError: the SSH configuration is not valid, or it is a Windows host.
         """
-        if name == LOCAL:
-            return LocalHost()
+        if name == LOCAL or name in self._commands:
+            return self.shared(name, deadline)
         host = self._connect_remote(name, deadline, extendable=extendable)
         if isinstance(host, SshHost):
             host.measure_round_trip(deadline_for_answer())

@@ -3,6 +3,9 @@
 The command, from the client's setting `exec`, must connect its standard input and output to a program on the host. Some
 such commands record their arguments, so the only argument added is `sh`, and `framed_shell.py` sends everything else
 through that shell's input. `ExecHost` implements `ClientHost`, as `SshHost` does for SSH.
+
+The command is run once, and `multiplexed_session.py` opens all shells and connections inside that session. Only on a
+host without python3 does each shell need a session of its own.
 """
 
 from __future__ import annotations
@@ -12,36 +15,29 @@ import selectors
 import shlex
 import signal
 import subprocess
+import threading
 import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import IO
 
+from hsmctl.agent.multiplexer import READY
 from hsmctl.base.command import ShellCommand
 from hsmctl.base.errors import UsageError
+from hsmctl.base.time_limit import deadline_for_answer, timed_out
 from hsmctl.host.client_host import CommandResult
-from hsmctl.host.io.framed_shell import PYTHON, RELAY, FramedSession, FramedShells, FramedTerminal
+from hsmctl.host.io.framed_shell import FramedSession, FramedShells, FramedTerminal, RemoteStreams
+from hsmctl.host.io.multiplexed_session import MultiplexedSession, multiplexer_command
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, failure_from_message
 
 _CHUNK = 64 * 1024
 _END_SECONDS = 1.0
 _SHELLS = ("sh", "bash", "dash", "ash")
-_CONNECT = f"""import os, select, socket, sys, time{RELAY}
-address, began = (sys.argv[1], int(sys.argv[2])), time.monotonic()
-try:
-    far = socket.create_connection(address, float(sys.argv[3]))
-except OSError as error:
-    sys.exit(print("closed", error.strerror or "Connection timed out"))
-print("open", time.monotonic() - began, flush=True)
-far.settimeout(None)
-relay(far.fileno())
-"""
-"""A Python script that opens a TCP connection, prints the time taken, and relays it over stdin and stdout."""
 
 
 class ExecHost:
-    """A client host behind an `exec` command, which is started once for each shell that is needed.
+    """A client host behind an `exec` command.
 
     Deadlines are values of `time.monotonic`. A command line "must be constant", without secrets or other data, because
     other users of the host can see it.
@@ -51,7 +47,7 @@ class ExecHost:
     """The seconds of a round trip to the host, which only SSH measures."""
 
     def __init__(self, name: str, command: Sequence[str], deadline: float) -> None:
-        """Start the first shell.
+        """Start the session.
 
         Raises:
             Unreachable: the command gives no shell.
@@ -62,8 +58,14 @@ class ExecHost:
         if PurePosixPath(command[-1]).name not in _SHELLS:
             self._command += ("sh",)
         no_shell_fix = "this must print ok: " + ShellCommand(f"echo echo ok | {shlex.join(self._command)}")
-        self._shells = FramedShells(name, self._start_shell, no_shell_fix, terminal_fix="use -i without -t")
-        self._has_python = self._shells.has("python3", deadline)
+        terminal_fix = "use -i without -t"
+        self._sessions = FramedShells(name, self._start_session, no_shell_fix, terminal_fix)
+        self._shells = self._sessions
+        self._restarting = threading.Lock()
+        self._closed = threading.Event()
+        self._multiplexed = self._start_multiplexer(deadline) if self._sessions.has("python3", deadline) else None
+        if self._multiplexed:
+            self._shells = FramedShells(name, self._start_shell, no_shell_fix, terminal_fix)
 
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command."""
@@ -71,11 +73,12 @@ class ExecHost:
 
     def open_stream(self, address: str, port: int, deadline: float) -> RelayedStream | ConnectionFailure:
         """Open a TCP connection from the host. If it cannot be opened, return the reason."""
-        if not self._has_python:
-            return ConnectionFailure(ProbeAnswer.PROHIBITED, "the host has no python3; use --method command")
         seconds = max(0.001, deadline - time.monotonic())
-        deadline += seconds  # starting the shell must not count as the time of the connection
-        relay = self.open_process((*PYTHON, _CONNECT, address, str(port), str(seconds)), deadline)
+        deadline += seconds  # the way to the host must not count as the time of the connection
+        multiplexed = self._running_multiplexer(deadline)
+        if multiplexed is None:
+            return ConnectionFailure(ProbeAnswer.PROHIBITED, "the host has no python3; use --method command")
+        relay = FramedSession(multiplexed.open_connection(address, port, seconds), set())
         first_line = self._shells.read_until(relay, "\n", "python3", deadline)
         state, _, detail = first_line.decode(errors="replace").partition(" ")
         if state != "open":
@@ -102,9 +105,39 @@ class ExecHost:
 
     def close(self) -> None:
         """End all shells and their programs."""
-        self._shells.close()
+        self._closed.set()
+        if self._multiplexed:
+            self._multiplexed.close()
+        self._sessions.close()
 
-    def _start_shell(self, _deadline: float) -> ExecProcess:
+    def _start_shell(self, deadline: float) -> RemoteStreams:
+        if multiplexed := self._running_multiplexer(deadline):
+            return multiplexed.open_shell()
+        return self._start_session(deadline)
+
+    def _running_multiplexer(self, deadline: float) -> MultiplexedSession | None:
+        """Return the session, or a new one if it has ended; None if the host cannot run the multiplexer."""
+        if not self._restarting.acquire(timeout=max(0.0, deadline_for_answer(deadline) - time.monotonic())):
+            raise timed_out(f"no answer from {self.name}", fix="check the connection to it")
+        try:
+            if self._multiplexed and not self._multiplexed.running and not self._closed.is_set():
+                self._multiplexed.close()
+                self._multiplexed = self._start_multiplexer(deadline)
+                if self._closed.is_set():  # by another thread, meanwhile
+                    self.close()
+            return self._multiplexed
+        finally:
+            self._restarting.release()
+
+    def _start_multiplexer(self, deadline: float) -> MultiplexedSession | None:
+        """Start the multiplexer in a session; None if the host's Python is too old or incomplete for it."""
+        session = self._sessions.open_process(multiplexer_command(self._command[-1]), deadline)
+        if session.read_until(READY.decode(), deadline_for_answer(deadline)) is not None:
+            return MultiplexedSession(session)
+        session.close()
+        return None
+
+    def _start_session(self, _deadline: float) -> ExecProcess:
         try:
             return ExecProcess(self._command)
         except OSError as error:
@@ -114,7 +147,7 @@ class ExecHost:
 
 
 class RelayedStream:
-    """A TCP connection from the host, relayed by a Python script that runs there."""
+    """A TCP connection from the host, relayed by the multiplexer."""
 
     def __init__(self, relay: FramedSession, connect_seconds: float) -> None:
         self.connect_seconds = connect_seconds
@@ -135,7 +168,10 @@ class RelayedStream:
 
 
 class ExecProcess:
-    """One run of the `exec` command, with non-blocking access to its standard streams."""
+    """One run of the `exec` command, with non-blocking access to its standard streams.
+
+    One thread can send while another receives.
+    """
 
     def __init__(self, command: Sequence[str]) -> None:
         pipe = subprocess.PIPE
@@ -147,6 +183,9 @@ class ExecProcess:
         for stream in (self._stdin, self._stdout, self._stderr):
             os.set_blocking(stream.fileno(), False)
         self._unsent = memoryview(b"")
+        self._reading = threading.Lock()
+        self._using_pipes = threading.Lock()
+        """Held for each read, write and close, so that no thread uses a descriptor that has got another meaning."""
         self._received = bytearray()
         self._error_output = b""
         self._open_outputs = [self._stdout, self._stderr]
@@ -157,36 +196,44 @@ class ExecProcess:
         return self._child.poll() is None
 
     def send(self, data: bytes, deadline: float) -> None:
-        """Send all data."""
+        """Send all data. Unless another thread reads, the output is read meanwhile, or both sides could block."""
         self._unsent = memoryview(data)
-        while self._unsent and self._exchange(deadline):
-            pass
+        while self._unsent:
+            reads = self._reading.acquire(blocking=False)
+            try:
+                if not self._exchange(deadline, reads=reads, writes=True):
+                    return
+            finally:
+                if reads:
+                    self._reading.release()
 
     def receive(self, deadline: float) -> bytes | None:
         """Receive data; empty at the end of the output, None at the deadline."""
-        while not self._received and self._stdout in self._open_outputs and self._exchange(deadline):
-            pass
-        if not self._received and self._stdout in self._open_outputs:
-            return None
-        data = bytes(self._received)
-        self._received = bytearray()
-        return data
+        with self._reading:
+            while not self._received and self._exchange(deadline, reads=True, writes=False):
+                pass
+            if not self._received and self._stdout in self._open_outputs:
+                return None
+            data = bytes(self._received)
+            self._received = bytearray()
+            return data
 
     def take_errors(self) -> bytes:
         """Return what has arrived on standard error since the last call."""
         errors = self._error_output
         self._error_output = b""
-        with suppress(ValueError):  # closed
+        with self._using_pipes, suppress(ValueError):  # closed
             errors += self._stderr.read(_CHUNK) or b""
         return errors
 
     def close(self) -> None:
         """Close the input, which ends the program on the host, and kill the command if it does not exit."""
-        if self._stdin.closed:
-            return
-        self._open_outputs = []
-        self._stdin.close()
-        self._stdout.close()
+        with self._using_pipes:
+            if self._stdin.closed:
+                return
+            self._open_outputs = []
+            self._stdin.close()
+            self._stdout.close()
         try:
             self._child.wait(_END_SECONDS)
         except subprocess.TimeoutExpired:
@@ -195,20 +242,23 @@ class ExecProcess:
             with suppress(subprocess.TimeoutExpired):  # it may belong to another user, as sudo does
                 self._child.wait(_END_SECONDS)
         self._error_output = self.take_errors()
-        self._stderr.close()
+        with self._using_pipes:
+            self._stderr.close()
 
-    def _exchange(self, deadline: float) -> bool:
+    def _exchange(self, deadline: float, *, reads: bool, writes: bool) -> bool:
         """Wait for the pipes, then write and read what is ready. Return False at the deadline or at EOF."""
         seconds_left = deadline - time.monotonic()
         if seconds_left <= 0 or self._stdout not in self._open_outputs:
             return False
         try:
             with selectors.PollSelector() as streams:
-                for stream in self._open_outputs:
+                for stream in self._open_outputs if reads else ():
                     streams.register(stream, selectors.EVENT_READ, stream)
-                if self._unsent:
+                if writes:
                     streams.register(self._stdin, selectors.EVENT_WRITE, self._stdin)
-                for ready, _ in streams.select(seconds_left):
+                ready_streams = streams.select(seconds_left)
+            with self._using_pipes:
+                for ready, _ in ready_streams:
                     if ready.data is self._stdin:
                         written = self._stdin.write(self._unsent[:_CHUNK]) or 0
                         self._unsent = self._unsent[written:]

@@ -28,23 +28,18 @@ from hsmctl.host.io.terminal import COLUMNS, KIND, ROWS, timed_out
 from hsmctl.host.rules.skipped_hosts import ConnectionLost
 
 PYTHON = ("python3", "-I", "-S", "-c")
-RELAY = """
-def relay(far):
-    while True:
-        for source in select.select([0, far], [], [])[0]:
-            data = os.read(source, 65536)
-            if not data:
-                return
-            while data:
-                data = data[os.write(1 if source else far, data):]
-"""
-"""Python source of a function that relays between a file descriptor and standard input and output."""
-_IN_TERMINAL = f"""import os, select, sys{RELAY}
+_IN_TERMINAL = """import os, select, sys
 child, terminal = os.forkpty()
 if not child:
     os.execvp("sh", ["sh", "-c", sys.argv[1]])
 try:
-    relay(terminal)
+    while True:
+        for source in select.select([0, terminal], [], [])[0]:
+            data = os.read(source, 65536)
+            if not data:
+                sys.exit()
+            while data:
+                data = data[os.write(1 if source else terminal, data):]
 except OSError:
     pass
 """

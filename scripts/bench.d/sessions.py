@@ -1,0 +1,67 @@
+"""Sessions and seconds of the main commands, if each session to a client host takes 3 s to start.
+
+The lab has three HSMs and two hosts, which are reached through `exec`. For the repair, one HSM has failed.
+
+    scripts/bench sessions [OTHER]    with the path of another hsmctl, runs each command with that too
+"""
+
+import os
+import re
+import sys
+from collections import Counter
+
+from measuring import HSMCTL, ScratchLab, run, scratch_lab, show
+
+START_SECONDS = 3
+SESSION = """#!/bin/sh
+echo "$1" >>{folder}/sessions
+sleep {seconds}
+exec ssh -T -F {folder}/lab/client/ssh_config "$@"
+"""
+
+
+def main() -> None:
+    programs = dict(zip(("", ", the other"), (HSMCTL, *map(os.path.abspath, sys.argv[1:])), strict=False))
+    with scratch_lab() as lab:
+        lab.up(hsms=3, clients=2, seed_keys=2, delay=0)
+        lab.use_ordinary_context()
+        lab.run("key", "generate", "ec", "--label", "signer", "--for", "sign")
+        use_exec(lab)
+        message = lab.folder / "message"
+        message.write_text("release")
+        print(f"each session takes {START_SECONDS} s to start (goal: a check opens at most 2 to a host)")
+        for what, words in {
+            "sync check": ["sync", "check"],
+            "key sign": ["key", "sign", "signer", message, "--out", "-"],
+            "net probe": ["net", "probe"],
+        }.items():
+            for suffix, program in programs.items():
+                measure(lab, what + suffix, [program, *words])
+        for suffix, program in programs.items():
+            hsm = lab.output("hsm", "list", "-o", "name").split()[0]
+            run([HSMCTL, "lab", "fault", "inject", "node-down", "--hsm", hsm], lab.env)
+            words = ["hsm", "replace", hsm, "--repair", "--update-clients", "--confirm", lab.clusters[0][-6:]]
+            measure(lab, "a repair" + suffix, [program, *words])
+
+
+def use_exec(lab: ScratchLab) -> None:
+    session = lab.folder / "session"
+    session.write_text(SESSION.format(folder=lab.folder, seconds=START_SECONDS))
+    session.chmod(0o700)
+    config = lab.folder / "config.toml"
+    config.write_text(
+        re.sub(r'(?m)^(name = "app\d"\n)host = (".*")', rf'\1exec = ["{session}", \2]', config.read_text())
+    )
+
+
+def measure(lab: ScratchLab, what: str, command: list[object]) -> None:
+    log = lab.folder / "sessions"
+    log.write_text("")
+    cost = run(command, lab.fresh_runner())
+    by_host = Counter(sorted(log.read_text().split()))
+    counts = ", ".join(f"{host} {count}" for host, count in by_host.items())
+    show(what, cost, f"sessions: {by_host.total()} ({counts})")
+
+
+if __name__ == "__main__":
+    main()
