@@ -8,7 +8,7 @@ from __future__ import annotations
 from getpass import getuser
 
 from hsmctl.base.command import Command
-from hsmctl.base.errors import AlreadyExists, NotFound, UsageError
+from hsmctl.base.errors import AlreadyExists, HsmctlError, NotFound, Partial, UsageError
 from hsmctl.change.storage import HOLD_SET, Hold, HoldsUnread
 from hsmctl.connection import Service
 from hsmctl.state.recall import do_keys_differ
@@ -64,13 +64,17 @@ class ClusterHolds(Service):
         return Hold(cluster_id=cluster_id, reason=reason, set_at=self.clock.now(), set_by=getuser())
 
     def store(self, hold: Hold) -> None:
-        """Record and set the hold of a cluster that has none.
+        """Set and record the hold of a cluster that has none.
 
         The release of a hold `for_keys` is suggested only after a check has passed.
         """
         for_keys = do_keys_differ(self.connection.history, hold.cluster_id, self.clock.now())
-        self.journal.append(HOLD_SET, {"cluster": hold.cluster_id, "reason": hold.reason, "for_keys": for_keys})
-        self.connection.holds.put(hold)
+        self.connection.holds.put(hold)  # first, so that the journal never tells of a hold that does not exist
+        try:
+            self.journal.append(HOLD_SET, {"cluster": hold.cluster_id, "reason": hold.reason, "for_keys": for_keys})
+        except HsmctlError as error:
+            what = f"{hold.cluster_id} is on hold, but the journal does not record that"
+            raise Partial(what, str(error), error.hint) from error
 
     def release(self, cluster_id: str, reason: str) -> Hold:
         """Release the hold on a cluster and return it.
