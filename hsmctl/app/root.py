@@ -20,7 +20,7 @@ from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
 from hsmctl.app.areas import AREAS
-from hsmctl.base.errors import ExitCode, HsmctlError, NotFound, UsageError
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, NotFound, UsageError
 from hsmctl.cli.first_steps import lacks_setting, with_first_steps
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
@@ -210,7 +210,7 @@ def run(
     )
     session = Session(out=out, environ=environ, areas=AREAS, age=age, connect=connect)
     try:
-        with _naming_deleted_backup(session):
+        with _naming_deleted_backup(session), _naming_open_rotation(session):
             code = _invoke(arguments, session)
         out.flush()
         session.warn_of_skipped_hosts()
@@ -243,6 +243,22 @@ def _naming_deleted_backup(session: Session) -> Iterator[None]:
         if not isinstance(error, NoSuchCluster):
             raise
         raise session.connection.use(DeletedBackups).explain(error) from None
+
+
+@contextmanager
+def _naming_open_rotation(session: Session) -> Iterator[None]:
+    """Add to the error "2 objects match" the unfinished rotation that is its cause."""
+    try:
+        yield
+    except Conflict as error:
+        from hsmctl.token.rules.key_name import AmbiguousName
+
+        ambiguous = error if isinstance(error, AmbiguousName) else error.__cause__
+        if not isinstance(ambiguous, AmbiguousName):
+            raise
+        from hsmctl.key.changing.open_rotations import OpenRotations  # loads slowly
+
+        raise session.connection.use(OpenRotations).explain(error, ambiguous) from None
 
 
 def _invoke(arguments: Sequence[str], session: Session) -> int:

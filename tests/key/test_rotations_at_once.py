@@ -79,3 +79,19 @@ def test_a_creation_reads_its_label_back(world, monkeypatch, line, record):
     interrupt_at(monkeypatch, record, None, lambda: world.real["alpha"].generate(rival))
     world.key(f"{line.replace('SOURCE', source)} --label {source}-raced", ExitCode.CONFLICT, "new object was deleted")
     assert [key.identity.key_id for key in world.real["alpha"].objects.find({"label": rival.label})] == [rival.key_id]
+
+
+@pytest.mark.parametrize("line", ["rotate {0} --rename-old {0}-2", "show {0}"])
+def test_a_rotation_that_stopped_between_its_renamings_is_named(world, monkeypatch, line):
+    def stop():
+        raise KeyboardInterrupt
+
+    label = f"stopped-{line[:4]}"
+    world.key(f"generate aes --label {label}")
+    interrupt_at(monkeypatch, "step-done", 2, stop)
+    world.key(f"rotate {label} --rename-old {label}-old --on alpha", ExitCode.INTERRUPTED)
+    ran = world.key(f"{line.format(label)} --on alpha", ExitCode.CONFLICT, "a rotation has not renamed the old key")
+    (operation_id,) = world.run("operation", "list", "-o", "name").out.split()
+    assert f"operation resume {operation_id}" in ran.err
+    assert world.run("operation", "resume", operation_id).code == ExitCode.OK
+    world.key(f"show {label} --on alpha")
