@@ -461,8 +461,8 @@ def _check_no_host_left_behind(plan: Plan, results: StepResults) -> None:
 
 
 def _keeps_size(plan: Plan) -> bool:
-    """Return whether the plan scales a cluster to the size that it already has."""
-    return {step.action for step in plan.steps} == {ClusterAction.WAIT_HSM}
+    """Return whether the plan scales a cluster to the size that it already has, or is a repair that keeps its HSM."""
+    return {step.action for step in plan.steps} in ({ClusterAction.WAIT_HSM}, {ClusterAction.FINISH_REPAIR})
 
 
 def _with_availability_warnings(plan: Plan, hosts: _ClassifiedHosts) -> Plan:
@@ -605,7 +605,9 @@ def _with_update_steps(plan: Plan, hosts: _ClassifiedHosts) -> Plan:
     steps = list(plan.steps)
     actions = [step.action for step in steps]
     changes = [action for action in actions if action in (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)]
-    if not changes or changes[-1] == ClusterAction.CREATE_HSM:
+    if actions == [ClusterAction.FINISH_REPAIR]:
+        steps.insert(0, _update_step(names, ()))
+    elif not changes or changes[-1] == ClusterAction.CREATE_HSM:
         # This is the index just after the last step that waits for a new HSM.
         after_last_wait = len(actions) - actions[::-1].index(ClusterAction.WAIT_HSM)
         steps.insert(after_last_wait, _update_step(names, ()))

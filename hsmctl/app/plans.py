@@ -249,7 +249,7 @@ def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
 
     Return None if the plan neither adds nor deletes HSMs.
     """
-    if not any(step.action in ("wait-hsm", "delete-hsm") for step in plan.steps):
+    if not any(step.action in ("wait-hsm", "delete-hsm", "finish-repair") for step in plan.steps):
         return None
     from hsmctl.access.client_updates import ClientUpdates
 

@@ -30,6 +30,8 @@ from hsmctl.base.polling import DuringOutage, outlast_outage
 from hsmctl.change.playbook import Playbook, Runner
 from hsmctl.change.rules.event import (
     ENDED_EARLY,
+    ENDING_FIX,
+    ENDING_WHY,
     AfterPause,
     Event,
     OperationFinished,
@@ -68,7 +70,11 @@ _CERTAIN_FAILURES = (Conflict, Denied, DeviceError, NotAccepted, UsageError)
 
 
 class _Overtaken(Exception):
-    """Ends an operation whose remaining steps have become pointless."""
+    """Ends an operation whose remaining steps have become pointless, or must be left out."""
+
+    def __init__(self, results: StepResults) -> None:
+        super().__init__(results[ENDED_EARLY])
+        self.results = results
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,7 +106,7 @@ class OperationRun:
             try:
                 step_results = yield from self._run_step(record, results)
             except _Overtaken as overtaken:
-                results[ENDED_EARLY] = str(overtaken)
+                results.update(overtaken.results)
                 break
             results.update(step_results)
             self._done[record.number] = step_results
@@ -313,6 +319,8 @@ class OperationRun:
 
     def _enforce(self, check: Precondition) -> None:
         """Raise Conflict if a repeated check has failed. Warn if it is incomplete now, but was not in the plan."""
+        if (outcome := check.marks.ends_early) and not check.waived:
+            raise _Overtaken({ENDED_EARLY: outcome, ENDING_WHY: check.why, ENDING_FIX: check.fix})
         if not check.met and self._has_changed_something() and not self._stop_note():
             check = with_resuming_advice(check, self.operation.operation_id)
         check.check()
@@ -342,7 +350,7 @@ class OperationRun:
 
     def _end_if_overtaken(self) -> None:
         if why := self.playbook.overtaken(self.operation.plan):
-            raise _Overtaken(why)
+            raise _Overtaken({ENDED_EARLY: why})
 
     def _stop_note(self) -> str:
         return self.playbook.stop_note(self.operation.with_done(self._done))

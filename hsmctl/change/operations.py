@@ -102,7 +102,7 @@ class Operations:
 
     def _finish(self, plan: Plan, playbook: Playbook, finished: OperationFinished) -> Iterator[Event]:
         """Yield the last event, or run the sequel of an operation that has ended early."""
-        if ENDED_EARLY in finished.results and (sequel := playbook.sequel(plan)):
+        if ENDED_EARLY in finished.results and (sequel := playbook.sequel(plan, finished.results)):
             yield from self.apply(self.with_preconditions(sequel, playbook), playbook)
         else:
             yield finished

@@ -92,7 +92,7 @@ class Playbook:
     """For an operation that a refusal ends, because its command goes on from any state: what it leaves behind."""
     overtaken: Callable[[Plan], str] = lambda _: ""
     """Says what has made the rest of a running plan pointless, if anything has. The operation then ends early."""
-    sequel: Callable[[Plan], Plan | None] = lambda _: None
+    sequel: Callable[[Plan, StepResults], Plan | None] = lambda _, __: None
     """Plans what is left to do after an operation has ended early. It runs unasked, so the first plan must name it."""
     afterwards: Callable[[Plan], None] = lambda _: None
     """Called when an operation has finished, and raises nothing; `app/plans.py` sets it."""

@@ -284,7 +284,7 @@ class OperationChecks:
         return [check for check in checks if check.key not in left_out]
 
     def _with_override(self, check: Precondition) -> Precondition:
-        if check.met:
+        if check.met and not check.marks.ends_early:
             return check
         reasons = [earlier.waived for earlier in self._overridden if earlier.covers(check)]
         reasons.append(self._reasons.get(check.waiver, ""))

@@ -34,6 +34,7 @@ from hsmctl.change.rules.operation import NotAccepted, Operation, OperationFaile
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.storage import HOLD_SET
 from hsmctl.cluster.hsm_quota import HsmQuota
+from hsmctl.cluster.past_doubts import PastDoubts
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.client_ownership import ownership
 from hsmctl.cluster.rules.hsm_steps import (
@@ -145,7 +146,9 @@ class Hsms(Service):
         shrinks = any(wanted.get(zone, 0) < count for zone, count in hsm_counts(cluster).items())
         has_choice = any(0 < wanted.get(zone, 0) < count for zone, count in hsm_counts(cluster).items())
         missed = self.use(HsmZones).missed_hsms(cluster) if has_choice else {}
-        change = scale_change(cluster, wanted, key_counts, self.lifeless_ids(cluster, shrinks=shrinks), missed)
+        doubted_ids = self.doubted_ids(cluster) if has_choice else ()
+        lifeless_ids = self.lifeless_ids(cluster, shrinks=shrinks)
+        change = scale_change(cluster, wanted, key_counts, lifeless_ids, missed, doubted_ids)
         total = sum(wanted.values())
         size = FinalSize(total=total, allow_degraded=waivers.get(SafetyCheck.HEALTHY))
         removed_ids = {hsm.hsm_id for hsm in change.remove}
@@ -182,6 +185,13 @@ class Hsms(Service):
     def lifeless_ids(self, cluster: Cluster, *, shrinks: bool) -> frozenset[str]:
         """Return the HSMs that a scaling deletes first. Unless it `shrinks` a zone or the cluster, nobody is asked."""
         return self.life(cluster).lifeless_ids if shrinks else frozenset()
+
+    def doubted_ids(self, cluster: Cluster) -> Collection[str]:
+        """Return the working HSMs that a scaling deletes last, because their deletion would need proof."""
+        if not has_keys(cluster):
+            return ()
+        read = partial(self.use(PastDoubts).doubted_ids, cluster)
+        return self.account.read_once(("HSMs in doubt", cluster.cluster_id), read)
 
     def old_addresses(self, cluster: Cluster) -> Mapping[str, Sequence[str]]:
         """Return by zone the addresses from before the cluster was parked, which new HSMs ask for."""
@@ -753,7 +763,9 @@ def wanted_counts(
         return dict.fromkeys(cluster.subnets, per_zone)
     check_size(cluster, total or 0)
     choice = choice or ZoneChoice()
-    return balanced_counts(cluster, total or 0, choice.preferred, choice.blocked, choice.avoided, unhealthy)
+    return balanced_counts(
+        cluster, total or 0, choice.preferred, choice.blocked, choice.avoided, unhealthy, choice.doubted_ids
+    )
 
 
 def check_size(cluster: Cluster, total: int) -> None:

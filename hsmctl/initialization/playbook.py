@@ -12,6 +12,7 @@ from functools import partial
 from hsmctl.access.client_updates import ClientUpdates
 from hsmctl.access.reach_check import ReachCheck
 from hsmctl.change.operations import Playbook
+from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.parking_plans import ParkingPlans
 from hsmctl.cluster.playbook import ClusterSteps
@@ -54,9 +55,9 @@ class AllClusterSteps(Service):
             sequel=self._sequel,
         )
 
-    def _sequel(self, plan: Plan) -> Plan | None:
-        """Plan the end of a repair or parking that AWS has overtaken, with the same care for the clients."""
-        sequel = self.use(HsmRepairs).sequel(plan)
+    def _sequel(self, plan: Plan, results: StepResults) -> Plan | None:
+        """Plan the end of a repair or parking that has ended early, with the same care for the clients."""
+        sequel = self.use(HsmRepairs).sequel(plan, results)
         if parking := self.use(ParkingPlans).sequel(plan):
             sequel = self.use(RemovalCheck).add_last_copy_check(*parking)
         if sequel is None:

@@ -15,6 +15,9 @@ from hsmctl.change.rules.plan import Plan, Step
 
 ENDED_EARLY = "outcome"
 """The name of a step's result that makes the later steps needless. Its value says why, in place of the plan's title."""
+ENDING_WHY = "outcome_why"
+ENDING_FIX = "outcome_fix"
+"""With `ENDING_WHY`, the results that have the words of the check which has ended an operation early, if one has."""
 
 
 @dataclass(frozen=True, slots=True)

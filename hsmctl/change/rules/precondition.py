@@ -38,6 +38,8 @@ class CheckMarks(Inputs):
     """What it leaves out, if it is always incomplete."""
     ends_operation: str | None = None
     """What to do instead, if no resume can overcome its failure."""
+    ends_early: str | None = None
+    """Set if it has failed, but refuses nothing: unless it is waived, the operation ends before its step with this."""
     compared_sha256: str | None = None
     name_taken: bool = False
     """It fails because the name of a new object is in use."""
@@ -207,8 +209,14 @@ class Precondition:
         what = f"{consequence} unless this changes"
         return replace(self, what=what, holds=True, unknown=True, why=why).with_inputs(CheckMarks(limit=""))
 
+    def ending_early(self, outcome: str) -> Precondition:
+        """Return a failed check that lets the steps before its own run, and then ends the operation with `outcome`."""
+        return replace(self, holds=True, unknown=True).with_inputs(CheckMarks(ends_early=outcome))
+
     def waived_by(self, reason: str) -> Precondition:
         """Return the precondition, waived if there is a reason; unchanged if it holds or cannot be waived."""
+        if reason and self.waiver and self.marks.ends_early:
+            return replace(self, holds=False, unknown=False, waived=reason)
         if self.holds or not self.waiver:
             return self
         return replace(self, waived=reason)

@@ -265,8 +265,10 @@ def scale(
         zones.read_ahead()
         shrinks = total is not None and total < len(selected.hsms)
         choice = None
-        if total:
-            choice = zones.choice_to_shrink(selected) if shrinks else zones.choice(selected)
+        if total and shrinks:
+            choice = replace(zones.choice_to_shrink(selected), doubted_ids=hsms.doubted_ids(selected))
+        elif total:
+            choice = zones.choice(selected)
         lifeless = hsms.lifeless_ids(selected, shrinks=shrinks)
         wanted = wanted_counts(selected, total, per_zone, choice, lifeless)
         # The guards check that no HSM to be deleted has the last copy of a key, or is needed by a client.

@@ -37,6 +37,8 @@ class ZoneChoice:
     """By zone, the number of clients that cannot reach it."""
     avoided: Collection[str] = ()
     """The zones that get no new HSM."""
+    doubted_ids: Collection[str] = ()
+    """The HSMs that could be deleted only on proof."""
 
 
 def emptiest_zones(
@@ -84,6 +86,7 @@ def balanced_counts(
     blocked: Mapping[str, int] | None = None,
     avoided: Collection[str] = (),
     unhealthy: Collection[str] = (),
+    doubted_ids: Collection[str] = (),
 ) -> dict[str, int]:
     """Spread `total` HSMs evenly over the zones with as few changes as possible; return counts by zone.
 
@@ -98,6 +101,7 @@ def balanced_counts(
         blocked: By zone, the number of clients that cannot reach it. A lower number ranks before `preferred`, unless
             the cluster is parked.
         avoided: The zones that get no more HSMs than they have.
+        doubted_ids: The HSMs that could be deleted only on proof. Of otherwise equal zones, theirs keep an HSM.
     """
     counts = hsm_counts(cluster)
     if not counts:
@@ -117,6 +121,7 @@ def balanced_counts(
         )
     usable_counts = Counter(hsm.zone for hsm in existing_hsms(cluster) if not hsm.creation_failed)
     sheds_failed = total < usable_counts.total() and bool(failed_hsm_ids(cluster, unhealthy))
+    doubted_counts = Counter(hsm.zone for hsm in staying_hsms(cluster, (), unhealthy) if hsm.hsm_id in doubted_ids)
     balanced = dict.fromkeys(counts, 0)
     for _ in range(total):
         with_room = [zone for zone in fullest if zone not in avoided or balanced[zone] < usable_counts[zone]]
@@ -124,7 +129,7 @@ def balanced_counts(
             with_room = [zone for zone in with_room if balanced[zone] < active_counts[zone]] or [
                 zone for zone in with_room if balanced[zone] < usable_counts[zone]
             ]
-        balanced[min(with_room, key=lambda zone: balanced[zone])] += 1
+        balanced[min(with_room, key=lambda zone: (balanced[zone], balanced[zone] >= doubted_counts[zone]))] += 1
     return balanced
 
 
@@ -134,6 +139,7 @@ def scale_change(
     keys: Mapping[str, float] | None = None,
     unhealthy: Collection[str] = (),
     missed: Mapping[str, int] | None = None,
+    doubted_ids: Collection[str] = (),
 ) -> ScaleChange:
     """Choose the HSMs to add and remove to reach the `wanted` counts by zone.
 
@@ -143,13 +149,14 @@ def scale_change(
         keys: The number of token keys of each HSM, by its id. A zone gives up its failed HSMs, and then those
             with the fewest keys.
         missed: By HSM, the number of clients that do not reach it. Of otherwise equal HSMs, the highest goes.
+        doubted_ids: The HSMs that could be deleted only on proof. Of those with equal counts, they go last.
     """
     key_counts = keys or {}
     missing_clients = Counter(missed)
     working = staying_hsms(cluster, (), unhealthy)
 
-    def rank(hsm: Hsm) -> tuple[bool, float]:
-        return hsm in working, key_counts.get(hsm.hsm_id, 0.0)
+    def rank(hsm: Hsm) -> tuple[bool, float, bool]:
+        return hsm in working, key_counts.get(hsm.hsm_id, 0.0), hsm.hsm_id in doubted_ids
 
     usable = {
         zone: [hsm for hsm in existing_hsms(cluster, zone) if not hsm.creation_failed] for zone in cluster.subnets

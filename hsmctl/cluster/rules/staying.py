@@ -18,6 +18,7 @@ from datetime import datetime
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.text_format import list_names, pluralize
+from hsmctl.state.rules.observation import NEVER
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,9 +61,13 @@ class HsmLife:
     """Why there are doubtful or unnamed ones."""
     missed_at: datetime | None = None
     """Set if a metric from after that time can still rule out the unnamed ones."""
+    living_ids: frozenset[str] = frozenset()
+    """Those that have such a metric."""
     expectation: str = ""
     """What does not answer, if a plan counts on metrics that are still to come."""
     has_source: bool = True
+    reported_at: datetime | None = None
+    """Set if only metrics tell: the minute of the newest healthy one, or NEVER while new HSMs have none yet."""
     error: HsmctlError | None = None
     """Why CloudWatch was not read."""
 
@@ -96,7 +101,7 @@ def judge_life(cluster: Cluster, reports: HealthReports, view: HostView | None) 
     unproved_count = len(staying_hsms(cluster, living_ids, life.lifeless_ids))
     unnamed_count = min(unexplained_count - len(stopped_ids), unproved_count)
     if unnamed_count and reports.healthy_at:
-        life = replace(life, missed_at=view.since)
+        life = replace(life, missed_at=view.since, living_ids=frozenset(living_ids))
     return _with_doubt(cluster, view, life, unnamed_count)
 
 
@@ -128,7 +133,8 @@ def _with_doubt(cluster: Cluster, view: HostView, life: HsmLife, unnamed_count: 
 def _by_metrics(cluster: Cluster, reports: HealthReports, life: HsmLife) -> HsmLife:
     reporting_ids = reports.unhealthy_ids.union(reports.healthy_at)
     if not reporting_ids:
-        return replace(life, has_source=False)
+        return replace(life, has_source=False, reported_at=NEVER if reports.new_ids else None)
+    life = replace(life, reported_at=max(reports.healthy_at.values(), default=NEVER))
     doubtful_ids = frozenset(hsm.hsm_id for hsm in cluster.active_hsms) - reporting_ids - reports.new_ids
     if not doubtful_ids:
         return life

@@ -90,6 +90,15 @@ FINDING_ALERTS = (
         severities=(_S.CRITICAL,),
     ),
     FindingAlert(
+        name="CloudHsmFailedHsmKept",
+        summary="A failed HSM is kept beside its replacement",
+        comment="Enough HSMs work. The failed one is billed until it is back or AWS has replaced it.",
+        topics=(_T.HSM,),
+        after="15m",
+        severities=(_S.WARNING,),
+        cause=Cause.LEFT_BEHIND,
+    ),
+    FindingAlert(
         name="CloudHsmClusterState",
         summary="A cluster is degraded, deleted or not activated",
         comment="The state that AWS reports for a cluster, a changed CSR, or a deleted cluster that the settings name.",

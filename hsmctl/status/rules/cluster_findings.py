@@ -25,6 +25,7 @@ from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.left_over import left_over_hsms
 from hsmctl.sync.rules.advice.next_steps import left_over_step, with_resumption
 from hsmctl.sync.rules.advice.repair_checklist import checklist_of_steps
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 
 _UNKNOWN_STATE_ADVICE = Fix(says="this version of hsmctl does not know the state; see the CloudHSM console, or upgrade")
@@ -118,8 +119,8 @@ def judge_left_over(facts: Facts) -> Iterator[Problem]:
         faults = (FaultyHsm(hsm, facts.situation) for hsm in (left_over.hsm, left_over.successor))
         if any(faulty.has_failed or faulty.lacked_keys for faulty in faults):
             continue  # the repair of that one ends with the right size
-        if facts.situation.leaving(hsm_id).extra_keys:
-            continue  # it may have a last copy, so it is needed
+        if facts.situation.leaving(hsm_id).extra_keys or _may_lack_keys(facts):
+            continue  # it may have a last copy, or the other HSM may be the one to go
         steps = with_resumption((left_over_step(left_over, facts.situation),), facts.situation)
         why = f"for {left_over.faulty_id}, whose place {left_over.successor.hsm_id} has taken"
         if left_over.is_for_keys:
@@ -136,6 +137,13 @@ def judge_left_over(facts: Facts) -> Iterator[Problem]:
             hsms=(hsm_id,),
             remedy=Remedy(fix=steps[0].fix, steps=steps, repair=checklist_of_steps(steps)),
         )
+
+
+def _may_lack_keys(facts: Facts) -> bool:
+    """Return whether a key is missing on an HSM, or the key counts differ."""
+    findings = facts.coverage.value.findings if isinstance(facts.coverage, Ok) else ()
+    has_gap = any(finding.name == KEY_METRIC and finding.hsms for finding in findings)
+    return has_gap or any(not problem.vanished_in for problem in facts.situation.key_problems)
 
 
 def _reporting_hsms(facts: Facts) -> list[Hsm]:

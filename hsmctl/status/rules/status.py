@@ -56,6 +56,7 @@ from hsmctl.status.rules.fact_findings import (
 )
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.host_findings import follows_from_hosts, judge_client_checks
+from hsmctl.status.rules.kept_hsms import with_kept_hsms
 from hsmctl.status.rules.kms_expiry_findings import judge_imported_material
 from hsmctl.status.rules.outage import find_outage, outage_problem
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic, rank_problems, unread_problem
@@ -113,6 +114,7 @@ def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> Cl
         _with_comparison(list(allow_time_to_start(_collect_findings(facts, oldest_backup), facts)), facts), facts
     )
     ranked = link_consequences(rank_problems(replace(finding, cluster=facts.cluster) for finding in findings), facts)
+    ranked = with_kept_hsms(ranked, facts)
     return ClusterStatus(
         cluster=facts.cluster,
         findings=ranked,

@@ -8,7 +8,7 @@ from functools import cache, partial
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Service
-from hsmctl.state.rules.observation import NEVER, Observation
+from hsmctl.state.rules.observation import Observation
 from hsmctl.sync.evidence.earlier_counts import EarlierCounts
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.situation import Situation
@@ -42,14 +42,13 @@ class RemovalCountReader(Service):
             free_users = reader.until_last_of(cluster, hsm_id, USER_METRIC, recent(USER_METRIC))
             is_merged = partial(reader.is_last_merged, cluster, hsm_id)
             faulty = FaultyHsm(failed_hsms[hsm_id], replace(situation, key_counts=keys))
-            replacements = {hsm.hsm_id: NEVER for hsm in faulty.replacements}
-            replacements |= {bought.hsm_id: bought.ended for bought in situation.purchases if bought.replaces}
+            bought_ids = (bought.hsm_id for bought in situation.purchases if bought.replaces)
             return RemovalCounts(
                 keys=keys,
                 free_users=free_users,
                 deletions=stored_deletions(checks, hsm_id),
                 are_merged=is_merged(KEY_METRIC, keys) or is_merged(USER_METRIC, free_users),
-                replacements=replacements,
+                replacement_ids=frozenset((*bought_ids, *(hsm.hsm_id for hsm in faulty.replacements))),
             )
 
         try:

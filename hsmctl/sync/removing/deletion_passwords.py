@@ -10,6 +10,7 @@ from collections.abc import Collection, Sequence
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.asking import Asking, is_asking
+from hsmctl.cluster.host_views import HostViews
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import KMS_USER, HsmUser, UserDefect
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
@@ -31,7 +32,7 @@ class DeletionPasswords(Service):
             self._ask_configured_users(cluster)
 
     def ask_every_owner(self, cluster: Cluster, users: Sequence[HsmUser] | None) -> None:
-        """Get the passwords for an HSM that has missed a key. Work that may not ask takes those that are at hand.
+        """Get the passwords for an HSM in doubt. Work that may not ask takes those that are at hand.
 
         Args:
             users: The cluster's users; None if they have not been read.
@@ -41,6 +42,16 @@ class DeletionPasswords(Service):
             users = self.use(KeyListings).users(cluster.cluster_id)
         owners = [user.name for user in users or () if user.may_own_keys and UserDefect.LOCKED not in user.troubles]
         self._hold(cluster, [*self._configured_users(cluster), *owners], users or (), may_ask=may_ask)
+
+    def ask_for_proof(self, cluster: Cluster) -> None:
+        """Ask every owner if that can give proof, although no search has talked to a client host yet."""
+        if not is_asking(Asking.MISSED_KEY) or not self.connection.host_names(cluster):
+            return
+        view = self.use(HostViews).shared(cluster, cluster.member_count)
+        if view and view.connected >= cluster.member_count:
+            users = self.use(KeyListings).users(cluster.cluster_id)
+            if all(user.takes_password and user.name != KMS_USER for user in users if user.may_own_keys):
+                self.ask_every_owner(cluster, users)
 
     def can_list(self, cluster: Cluster) -> bool:
         """Return whether there is a client host, and the password of a user whose keys the deletion is to list."""

@@ -16,6 +16,7 @@ from hsmctl.base.progress import PROGRESS
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.cluster.backups import Backups
+from hsmctl.cluster.past_doubts import PastDoubt, PastDoubts
 from hsmctl.cluster.rules.staying import HostView, HsmLife, failed_hsm_ids, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Connection
@@ -34,7 +35,7 @@ from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.situation import Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
-from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalDecision
+from hsmctl.sync.rules.removing.decision import RemovalDecision
 from hsmctl.sync.rules.removing.last_copy import RemovalRisks
 from hsmctl.sync.rules.removing.listed_copies import (
     PAUSES,
@@ -46,6 +47,7 @@ from hsmctl.sync.rules.removing.listed_copies import (
     why_incomplete,
     without_outdated_holders,
 )
+from hsmctl.sync.rules.removing.proof import all_keys_listed_at, lack_of_proof, present_doubt
 from hsmctl.sync.rules.removing.surplus import open_surpluses
 
 _logger = logging.getLogger(__name__)
@@ -71,6 +73,7 @@ class LastCopySearch:
         is_plan: bool = False,
         is_preview: bool = False,
         is_due: bool = False,
+        is_repair: bool = False,
     ) -> None:
         """Run the search.
 
@@ -80,6 +83,7 @@ class LastCopySearch:
             is_plan: Whether the deletion will search again, with more counts.
             is_preview: Whether to use only AWS and earlier checks. That never clears a deletion.
             is_due: As for `SafetyChecks.life`.
+            is_repair: Whether the HSM is said to be faulty, which puts it in doubt.
         """
         self._connection = connection
         self._cluster = cluster
@@ -115,21 +119,28 @@ class LastCopySearch:
         self.decision = replace(decision, counts={hsm.hsm_id: counts_reader.with_earlier(hsm) for hsm in decision.hsms})
         self._note_last_counts()
         self._note_surpluses()
+        self._doubts = self._find_doubts(is_repair=is_repair)
 
     def risks(self) -> RemovalRisks:
         """Return what the decision has found, with what a refusal needs to advise."""
         evidence = self._report.evidence
-        copies = tuple(dict.fromkeys(self.decision.copies_at_risk(self._began)))
+        hsms = self.decision.hsms
+        unproven = (lack_of_proof(hsm, self._doubts[hsm.hsm_id].says) for hsm in hsms if hsm.hsm_id in self._doubts)
+        copies = tuple(dict.fromkeys((*self.decision.copies_at_risk(self._began), *unproven)))
         owners_to_list = owners_worth_listing(self.decision.unshown, evidence, self._obstacle)
         if any(copy.is_unlisted for copy in copies):
             owners_to_list = self.decision.owners_unlisted_now or owners_to_list
         owners_to_list = tuple(owner for owner in owners_to_list if owner not in evidence.barred_owners)
+        if all(copy.is_unproven for copy in copies) and self._is_beyond_proof:
+            owners_to_list = ()
         owners = evidence.unlisted_owners
         rests_on_counts = self.decision.rests_on_counts
         if self._is_preview:
             owners = self.decision.unlisted_owners or ()
             rests_on_counts = bool(owners) or not self._lists_keys
-        counts_may_settle = any(hsm.unlisted.may_settle for hsm in self.decision.hsms)
+        settling_ids = {hsm_id for hsm_id, doubt in self._doubts.items() if doubt.awaits_logs}
+        may_settle = bool(settling_ids) or any(hsm.unlisted.may_settle for hsm in hsms)
+        lasting_copies = [copy for copy in copies if not (copy.is_unproven and copy.name in settling_ids)]
         return RemovalRisks(
             copies=copies,
             basis=self._basis(),
@@ -139,27 +150,57 @@ class LastCopySearch:
             owners_to_list=owners_to_list,
             obstacle=self._obstacle,
             rests_on_counts=rests_on_counts,
-            may_settle=counts_may_settle and not self._failure and all(copy.has_missed_key for copy in copies),
+            may_settle=may_settle and not self._failure and all(copy.has_missed_key for copy in lasting_copies),
             password_command=password_command(self._connection, self._cluster.cluster_id, owners_to_list),
-            asks_for_passwords=bool(self.skipped_owners) and any(hsm.has_missed_key for hsm in self.decision.hsms),
+            asks_for_passwords=bool(self.skipped_owners) and self.needs_every_owner,
+            has_failed_hsm=any(hsm.has_failed for hsm in hsms),
         )
 
     def faulty(self, hsm: Hsm, key_counts: Samples) -> FaultyHsm:
         """Return a leaving HSM with what was done about it."""
         return FaultyHsm(hsm, replace(self._situation, key_counts=key_counts))
 
-    def why_not_listed(self, hsm: LeavingHsm) -> str:
-        """Say that nobody has listed the keys beside a failed HSM that still answers; empty if that is not so.
+    def repair_command(self, failed: Hsm) -> str:
+        """Return the command that adds an HSM for a failed one; empty if it has its replacement."""
+        return "" if FaultyHsm(failed, self._situation).replacements else self._situation.repair_command(failed.hsm_id)
 
-        Counts must do for a silent HSM. On this one a listing can still find a last copy behind equal counts.
-        """
-        situation = self._situation
-        if self._lists_keys or not (hsm.has_failed and self._report.evidence.reaches_all and situation.can_list_keys):
-            return ""
-        if situation.were_keys_checked(self.decision.staying_ids):
-            return ""
-        check = Command("sync check", cluster=self._cluster.cluster_id, options={"--via": "login"})
-        return f"{hsm.hsm_id} has failed but still answers, so its keys must be listed with " + check
+    @property
+    def needs_every_owner(self) -> bool:
+        """Whether more passwords could give proof for an HSM in doubt, or show where a missed key is."""
+        could_prove = bool(self._doubts) and not self._is_beyond_proof
+        return could_prove or any(hsm.has_missed_key for hsm in self.decision.hsms)
+
+    @property
+    def _is_beyond_proof(self) -> bool:
+        """Whether the host misses an HSM, or the keys of some owner can never be listed."""
+        evidence = self._report.evidence
+        misses_hsm = evidence.connected is not None and not evidence.reaches_all
+        return misses_hsm or not {KMS_USER, *evidence.barred_owners}.isdisjoint(evidence.unlisted_owners)
+
+    @property
+    def _has_proof(self) -> bool:
+        """Whether every owner has just listed all its keys, through a host that reaches every HSM."""
+        evidence = self._report.evidence
+        if self._is_preview or self.decision.owners_unlisted_now is not None or not evidence.reaches_all:
+            return False
+        return evidence.keys is None or not why_incomplete(self._report)  # without a crypto user, no key is listed
+
+    def _find_doubts(self, *, is_repair: bool) -> dict[str, PastDoubt]:
+        """Return by HSM what puts it in doubt, unless there is proof. A plan leaves late logs to the deletion."""
+        if self._has_proof:
+            return {}
+        decision = self.decision
+        doubts = {hsm.hsm_id: PastDoubt(present_doubt(hsm, is_repair=is_repair)) for hsm in decision.hsms}
+        other_ids = [hsm_id for hsm_id, doubt in doubts.items() if not doubt.says]
+        if other_ids and decision.staying_ids:
+            cleared_at = {hsm_id: all_keys_listed_at(self._observations, hsm_id) for hsm_id in other_ids}
+            try:
+                doubts |= self._connection.use(PastDoubts).find(self._cluster, cleared_at, decision.staying_ids)
+            except HsmctlError as error:
+                self._failure = self._failure or str(error)
+        return {
+            hsm_id: doubt for hsm_id, doubt in doubts.items() if doubt.says and (self._is_due or not doubt.awaits_logs)
+        }
 
     @property
     def skipped_owners(self) -> list[str]:

@@ -15,6 +15,7 @@ from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.asking import Asking, is_asking
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.polling import Wait
+from hsmctl.base.progress import PROGRESS
 from hsmctl.change.operations import Playbook
 from hsmctl.change.playbook import Run
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
@@ -24,14 +25,17 @@ from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import remaining_deletions
 from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
-from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
+from hsmctl.cluster.rules.staying import HsmLife, failed_hsm_ids, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
+from hsmctl.state.rules.observation import NEVER
+from hsmctl.state.rules.roster import FIRST_METRICS
 from hsmctl.sync.evidence.reported_risks import ReportedRisks
 from hsmctl.sync.removing.deletion_passwords import DeletionPasswords
 from hsmctl.sync.removing.last_copy_search import BEFORE_DELETION, LastCopySearch
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.removing.last_copy import (
+    CopyAtRisk,
     LastCopyInputs,
     RemovalRisks,
     awaiting_new_counts,
@@ -39,10 +43,11 @@ from hsmctl.sync.rules.removing.last_copy import (
     no_last_copy,
 )
 from hsmctl.sync.rules.removing.listed_copies import connection_shortfall
-from hsmctl.sync.rules.repairing.repair_guard import RepairGuard, RepairTerms
+from hsmctl.sync.rules.repairing.repair_guard import HsmFault, RepairGuard, RepairTerms
 
 _COUNTS_SETTLE_WITHIN = timedelta(minutes=30)
 """How long a deletion waits until a new HSM has enough counts."""
+_SIGN_OF_LIFE_WITHIN = timedelta(minutes=10)
 
 
 class RemovalCheck(Service):
@@ -75,7 +80,8 @@ class RemovalCheck(Service):
         if is_postponed:
             self._ask_without_listing(cluster, first_inputs.leaving)
         else:
-            risks = self._risks(cluster, first_inputs, gains_hsm=gains_hsm, is_plan=True)
+            parks = _inputs(deletions[-1], plan, "").is_last
+            risks = self._risks(cluster, first_inputs, gains_hsm=gains_hsm, is_plan=True, parks=parks)
         steps = list(plan.steps)
         for step in deletions:
             inputs = _inputs(step, plan, unchecked_reason)
@@ -127,11 +133,12 @@ class RemovalCheck(Service):
 
     def examine(self, cluster: Cluster, hsm: Hsm, *, is_preview: bool = False, is_due: bool = False) -> RepairGuard:
         """Search a faulty HSM for last copies; the options are those of `LastCopySearch`."""
-        search = self._search(cluster, (hsm.hsm_id,), gains_hsm=True, is_preview=is_preview, is_due=is_due)
+        leaving_ids = (hsm.hsm_id,)
+        search = self._search(
+            cluster, leaving_ids, gains_hsm=True, is_preview=is_preview, is_due=is_due, is_repair=True
+        )
         (leaving,) = search.decision.hsms
-        risks = search.risks()
-        risks = replace(risks, failure=risks.failure or search.why_not_listed(leaving))
-        return RepairGuard(faulty=search.faulty(hsm, leaving.counts.keys), leaving=leaving, risks=risks)
+        return RepairGuard(faulty=search.faulty(hsm, leaving.counts.keys), leaving=leaving, risks=search.risks())
 
     def failed_ids(self, cluster: Cluster, faulty: Hsm) -> frozenset[str]:
         """Return the HSMs with keys that are DEGRADED, unhealthy or mute; raise if that is unknown for `faulty`."""
@@ -149,13 +156,24 @@ class RemovalCheck(Service):
         is_plan: bool = False,
         is_preview: bool = False,
         is_due: bool = False,
+        is_repair: bool = False,
     ) -> LastCopySearch:
-        """Search with the passwords that can be had. If only this shows a missed key, ask for more and search again."""
+        """Search with the passwords that can be had. If only this puts an HSM in doubt, ask for more and repeat."""
         passwords = self.use(DeletionPasswords)
         passwords.ask_before_listing(cluster, leaving)
-        new_search = partial(LastCopySearch, gains_hsm=gains_hsm, is_plan=is_plan, is_preview=is_preview, is_due=is_due)
+        new_search = partial(
+            LastCopySearch,
+            gains_hsm=gains_hsm,
+            is_plan=is_plan,
+            is_preview=is_preview,
+            is_due=is_due,
+            is_repair=is_repair,
+        )
         search = new_search(self.connection, cluster, leaving, self.levels(cluster))
-        if not any(hsm.has_missed_key for hsm in search.decision.hsms):
+        if not search.needs_every_owner:
+            return search
+        if is_preview and not any(hsm.has_missed_key for hsm in search.decision.hsms):
+            passwords.ask_for_proof(cluster)
             return search
         evidence = search.decision.evidence
         passwords.ask_every_owner(cluster, evidence.users)
@@ -164,7 +182,7 @@ class RemovalCheck(Service):
         return search
 
     def _ask_without_listing(self, cluster: Cluster, leaving: Collection[str]) -> None:
-        """Ask for the passwords of a later search. Only earlier checks and the counts can show a missed key now."""
+        """Ask for the passwords of a later search. Only earlier checks and the counts can show a doubt now."""
         leaving_ids = _ids_with_keys(cluster).intersection(leaving)
         if leaving_ids and is_asking(Asking.MISSED_KEY) and has_keys(cluster) and self.connection.host_names(cluster):
             self._search(cluster, leaving_ids, gains_hsm=True, is_preview=True)
@@ -177,13 +195,17 @@ class RemovalCheck(Service):
         since = None
         if planned.marks.awaits_counts is not None and self.context.conveniences.late_counts:
             since = self.clock.now() if terms.fault else started
-            if not terms.fault or terms.hidden_keys is not None:
+            # A repair rests on proof. But its override accepts no surplus that has arisen since the plan.
+            if not terms.fault or (planned.waived and terms.fault is HsmFault.LACKS_KEYS):
                 self.use(SafetyChecks).await_counts(cluster, since)
         is_due = not planned.marks.is_preview
+        if is_due and inputs.is_last and not self._await_sign_of_life(cluster, started):
+            return no_last_copy(cluster.cluster_id, _without_sign_of_life(cluster), inputs)
         deadline = self.clock.now() + _COUNTS_SETTLE_WITHIN
         while True:
             check, can_improve = self._judge(cluster, inputs, terms, since, is_due=is_due)
-            if is_due and not check.met and self.use(SafetyChecks).await_life(cluster):
+            has_failed = not check.met or check.marks.ends_early
+            if is_due and has_failed and self.use(SafetyChecks).await_life(cluster):
                 cluster = self.account.cluster(cluster.cluster_id)
                 check, can_improve = self._judge(cluster, inputs, terms, since, is_due=is_due)
             if not (since and can_improve) or self.clock.now() > deadline:
@@ -192,6 +214,21 @@ class RemovalCheck(Service):
             self.clock.sleep(max(1.0, self.connection.poll_interval))
             self.use(SafetyChecks).await_counts(cluster, judged_at)
             cluster = self.account.cluster(cluster.cluster_id)
+
+    def _await_sign_of_life(self, cluster: Cluster, since: datetime) -> bool:
+        """If only metrics show that the last HSM works, wait for one from after `since`; False if none comes."""
+        checks = self.use(SafetyChecks)
+        if not self.context.conveniences.late_counts or len(_ids_with_keys(cluster)) != 1:
+            return True
+        life = checks.life(cluster, is_due=True)
+        deadline = self.clock.now() + (FIRST_METRICS if life.reported_at == NEVER else _SIGN_OF_LIFE_WITHIN)
+        while life.reported_at and life.reported_at < since and not life.failed_ids:
+            if self.clock.now() >= deadline:
+                return False
+            PROGRESS.debug("waiting for CloudWatch to show that the last HSM works")
+            self.clock.sleep(max(1.0, self.connection.poll_interval))
+            life = checks.failures(cluster)
+        return True
 
     def _judge(
         self, cluster: Cluster, inputs: LastCopyInputs, terms: RepairTerms, since: datetime | None, *, is_due: bool
@@ -203,10 +240,7 @@ class RemovalCheck(Service):
             check = no_last_copy(cluster.cluster_id, risks, inputs)
             return check, risks.may_settle and not check.met and not inputs.keys
         guard = self.examine(cluster, hsm, is_due=is_due)
-        old_counts = guard.leaving.decision.why_counts_are_old(since)
-        can_improve = bool(old_counts) if guard.check(inputs, terms).holds else guard.may_pass_later(terms)
-        risks = replace(guard.risks, failure=guard.risks.failure or old_counts)
-        return replace(guard, risks=risks).check_deletion(inputs, terms), can_improve
+        return guard.check_deletion(inputs, terms), guard.may_pass_later(terms)
 
     def _risks(
         self,
@@ -217,11 +251,13 @@ class RemovalCheck(Service):
         gains_hsm: bool = False,
         is_plan: bool = False,
         is_due: bool = False,
+        parks: bool = False,
     ) -> RemovalRisks:
-        """Return what a removal can destroy. Unlike a repair, it accepts no HSM that is unreached or uncounted.
+        """Return what a removal can destroy.
 
         Args:
             since: How new the counts must be.
+            parks: Whether this step or a later one deletes the cluster's last HSM.
         """
         ids_with_keys = _ids_with_keys(cluster)
         leaving = ids_with_keys.intersection(inputs.leaving)
@@ -230,11 +266,15 @@ class RemovalCheck(Service):
         is_only_hsm = inputs.is_last and leaving == ids_with_keys
         if is_only_hsm:
             life = self.use(SafetyChecks).life(cluster, is_due=is_due)
+            if _has_no_sign_of_life(cluster, life):
+                return _without_sign_of_life(cluster)
             if len(staying_hsms(cluster, (), life.lifeless_ids)) > life.unnamed_count:
                 return RemovalRisks(basis="the cluster is restored from its backup")
         search = self._search(cluster, leaving, gains_hsm=gains_hsm, is_plan=is_plan, is_due=is_due)
         risks = search.risks()
         decision = search.decision
+        if parks and not is_only_hsm and _has_no_sign_of_life(cluster, decision.life):  # say so before any deletion
+            risks = replace(risks, copies=(*risks.copies, *_without_sign_of_life(cluster).copies))
         failures = [risks.failure]
         if self.reads_keys(cluster) and not decision.evidence.reaches_all:
             failures.append(connection_shortfall(decision.evidence))
@@ -243,7 +283,22 @@ class RemovalCheck(Service):
                 failures.append(hsm.counts.error or f"CloudWatch has no key count for {hsm.hsm_id}")
             failures.append(hsm.doubt)
         failures.append(decision.why_counts_are_old(since))
-        return replace(risks, failure=next(filter(None, failures), ""), is_only_hsm=is_only_hsm)
+        failed = next(
+            (hsm for hsm in cluster.hsms if hsm.hsm_id in leaving and hsm.hsm_id in decision.failed_ids), None
+        )
+        repair = search.repair_command(failed) if failed and not inputs.is_last and not parks else ""
+        return replace(risks, failure=next(filter(None, failures), ""), is_only_hsm=is_only_hsm, repair=repair)
+
+
+def _has_no_sign_of_life(cluster: Cluster, life: HsmLife) -> bool:
+    """Return whether neither a host nor CloudWatch tells anything of ACTIVE HSMs, and no first metric is on its way."""
+    return bool(cluster.active_hsms) and not life.has_source and life.reported_at is None
+
+
+def _without_sign_of_life(cluster: Cluster) -> RemovalRisks:
+    says = "nothing shows that the last HSM works, and one that has failed makes no backup"
+    copy = CopyAtRisk(cluster.cluster_id, says, is_unlisted=True, is_unproven=True)
+    return RemovalRisks(copies=(copy,), is_only_hsm=True)
 
 
 def _ids_with_keys(cluster: Cluster) -> set[str]:

@@ -5,6 +5,9 @@ it finds, so a repair that has stopped, or was begun with single commands, is fi
 
 AWS may replace the faulty HSM at any moment. The running operation then ends, and its sequel waits for AWS's HSM,
 deletes the one that the repair has bought like any other, and checks the cluster.
+
+A failed HSM whose deletion has no proof is kept. The operation then ends before the deletion, and its sequel gives the
+hosts all addresses and checks the cluster. A repair that is repeated consists of that sequel alone.
 """
 
 from __future__ import annotations
@@ -18,13 +21,13 @@ from functools import partial
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal, is_refused_as_sent
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, NotFound, Partial
 from hsmctl.base.polling import Wait, outlast_outage, poll_until
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.playbook import Run
-from hsmctl.change.rules.event import ENDED_EARLY
+from hsmctl.change.rules.event import ENDED_EARLY, ENDING_FIX, ENDING_WHY
 from hsmctl.change.rules.impact import HoldTerms, Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
@@ -49,9 +52,9 @@ from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.removing.holds import ClusterHolds
 from hsmctl.sync.removing.removal_check import RemovalCheck
-from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
+from hsmctl.sync.rules.advice.faulty_hsm import WHILE_KEPT, FaultyHsm
 from hsmctl.sync.rules.advice.left_over import LeftOver, left_over_hsms
-from hsmctl.sync.rules.advice.situation import Situation, repaired_hsm
+from hsmctl.sync.rules.advice.situation import KeptHsm, Situation, repaired_hsm
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, LASTING_GAP, format_deadline
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys
@@ -135,6 +138,12 @@ class HsmRepairs(Service):
             last_copy = last_copy.waived_by(last_copy_reason)
         hold = self._own_hold(faulty)
         hold_terms = HoldTerms(own_hold=hold.identity if hold else None)
+        may_keep = bool(last_copy.marks.ends_early) and not last_copy.waived
+        if may_keep and not _is_urgent(faulty):
+            kept = KeptHsm(kept=hsm.hsm_id, why_kept=last_copy.why, kept_advice=last_copy.fix)
+            return self._plan_keeping(faulty.situation, kept, hold_terms)
+        if may_keep:
+            last_copy = _as_announcement(last_copy, guard)
         steps = []
         zone = None
         if hold and faulty.situation.hold is None:
@@ -164,6 +173,8 @@ class HsmRepairs(Service):
         plan = self.use(Hsms).plan_of_steps(
             title, cluster, tuple(steps), joining=joining, leaving=[hsm], without_quota=without_quota, life=life
         )
+        if may_keep:
+            plan = replace(plan, warnings=(*plan.warnings, _keeping_warning(hsm.hsm_id, last_copy)))
         if joining:
             return replace(plan, cost="one more HSM until the deletion")
         own_ids = {purchase.hsm_id for purchase in faulty.situation.purchases}
@@ -173,8 +184,8 @@ class HsmRepairs(Service):
             return replace(plan, warnings=(*plan.warnings, warning))
         return plan
 
-    def sequel(self, plan: Plan) -> Plan | None:
-        """Plan the end of a repair whose HSM AWS has replaced; None for any other plan.
+    def sequel(self, plan: Plan, results: StepResults) -> Plan | None:
+        """Plan the end of a repair that keeps its HSM, or whose HSM AWS has replaced; None for any other plan.
 
         Raises Partial if an HSM is left over whose deletion that plan has not named.
         """
@@ -183,16 +194,19 @@ class HsmRepairs(Service):
             return None
         situation = self.use(EvidenceChecks).stored_situation(self.account.cluster(plan.target))
         successor = situation.roster.successor_of(deletion.hsm, situation.cluster, deletion.place)
+        last_step = plan.steps[-1]
+        hold_terms = HoldTerms(own_hold=HoldTerms.of(last_step.inputs).own_hold)
+        if successor is None and ENDING_WHY in results:
+            kept = KeptHsm(kept=deletion.hsm, why_kept=results[ENDING_WHY], kept_advice=results[ENDING_FIX])
+            return self._plan_keeping(situation, kept, hold_terms)
         if successor is None:
             return None
-        last_step = plan.steps[-1]
         left_over = _left_over(situation, deletion.hsm)
         if left_over and not (_Ending.of(last_step.inputs).may_delete_own and _is_purchase(left_over.hsm, situation)):
             options = {"--update-clients": situation.has_client_hosts}
             remove = Command("hsm remove", left_over.hsm.hsm_id, cluster=plan.target, options=options)
             what = f"AWS has replaced {deletion.hsm} with {successor.hsm_id}, so {left_over.hsm.hsm_id} is one too many"
             raise Partial(what, "its deletion was not confirmed", remove)
-        hold_terms = HoldTerms(own_hold=HoldTerms.of(last_step.inputs).own_hold)
         return self._plan_ending(situation, deletion.hsm, successor, hold_terms, {})
 
     def added_to(self, playbook: Playbook) -> Playbook:
@@ -208,9 +222,17 @@ class HsmRepairs(Service):
         }
         for action in (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM):
             runners[action] = replace(runners[action], run=partial(self._run_or_advise, runners[action].run))
+        deletion = runners[ClusterAction.DELETE_HSM]
+        runners[ClusterAction.DELETE_HSM] = replace(
+            deletion, upgrade=lambda step, plan: _with_proof_first(deletion.upgrade(step, plan))
+        )
 
         def check_result(plan: Plan, results: StepResults) -> None:
             playbook.check_result(plan, results)
+            kept = KeptHsm.of(plan.steps[-1].inputs)
+            if kept.kept:
+                what = f"{kept.kept} is kept beside its replacement, and is billed"
+                raise Partial(what, kept.why_kept or "", kept.kept_advice or "")
             if _UNRESOLVED in results:
                 what = "the HSM is replaced, but the keys are not known to be in order"
                 raise Partial(what, results[_UNRESOLVED], Command("sync check", cluster=plan.cluster_id))
@@ -277,6 +299,16 @@ class HsmRepairs(Service):
         wait = wait.with_inputs(_AwaitedSuccessor(left_over=own_id))
         steps = (wait, delete.with_inputs(hold_terms), wait_gone, last_step)
         return replace(removal, title=f"{removal.title}: {event}", steps=steps)
+
+    def _plan_keeping(self, situation: Situation, kept: KeptHsm, hold_terms: HoldTerms) -> Plan:
+        """Plan the end of a repair that has a working replacement, and may not delete the failed HSM."""
+        cluster = situation.cluster
+        title = f"check {cluster.cluster_id}, and keep {kept.kept}"
+        steps = (_last_step(situation, hold_terms).with_inputs(kept),)
+        warning = f"{kept.kept} is not deleted: " + (kept.why_kept or "") + f". {WHILE_KEPT}"
+        if kept.kept_advice:
+            warning += "; " + kept.kept_advice
+        return self.use(Hsms).plan_of_steps(title, cluster, steps, warnings=(warning,))
 
     def _zones_to_try(self, faulty: FaultyHsm, blocked_zones: Mapping[str, int]) -> list[str]:
         """Return the faulty HSM's AZ and then others that all clients reach, except those that will probably refuse."""
@@ -442,6 +474,8 @@ class HsmRepairs(Service):
         last_copy = last_copy.with_inputs(CheckMarks(awaits_counts="", waits_for="the key check"))
         delete, wait_gone = remove_steps(cluster, [hsm], (settled, *checks, last_copy), bought)
         says = f"check that the other HSMs have every key, then delete {hsm.hsm_id}"
+        if last_copy.marks.ends_early and not last_copy.waived:
+            says = f"delete {hsm.hsm_id} if a listing shows each of its keys on another HSM, else keep it"
         if _buys(faulty):
             says += "; if AWS replaces it first, delete the new HSM"
         delete = delete.with_inputs(_Refusal(faulty=hsm.hsm_id, has_failed=faulty.has_failed))
@@ -466,7 +500,7 @@ class HsmRepairs(Service):
             raise Conflict(f"{hsm.hsm_id} is back", why, Command("sync check", cluster=cluster.cluster_id))
         guard = self.use(RemovalCheck).examine(cluster, hsm)
         is_faulty = _check_fault(guard)
-        return guard.check(inputs, terms) if is_faulty.holds else is_faulty
+        return guard.check(inputs, terms) if is_faulty.holds and not guard.faulty.has_failed else is_faulty
 
     def _set_hold(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield from ()
@@ -500,7 +534,7 @@ class HsmRepairs(Service):
 
     def _finish(self, step: Step, results: StepResults) -> Wait[StepResults]:
         situation, report = self._check_cluster(results["cluster_id"])
-        if _key_trouble(situation, report):
+        if _key_trouble(situation, report) and not KeptHsm.of(step.inputs).kept:
             # A check cannot close what a slower one, begun before the deletion, has stored meanwhile.
             yield "checking the keys again"
             situation, report = self._check_cluster(results["cluster_id"])
@@ -517,7 +551,7 @@ class HsmRepairs(Service):
 
     def _conclude(self, step: Step, situation: Situation, report: CoverageReport) -> StepResults:
         """Release the repair's hold if no key has a problem, and return what is left to say."""
-        if trouble := _key_trouble(situation, report):
+        if trouble := _key_trouble(situation, report, KeptHsm.of(step.inputs).kept):
             return {_UNRESOLVED: trouble}
         reasons = [*report.evidence.failures.values()]
         reasons += (f"{unlisted.user}: {unlisted.why}" for unlisted in report.evidence.unlisted if unlisted.has_failed)
@@ -530,11 +564,39 @@ class HsmRepairs(Service):
         return results
 
 
-def _key_trouble(situation: Situation, report: CoverageReport) -> str:
-    """Return the first problem with keys that is open after this check; empty if there is none."""
-    sentences = [problem.finding.says for problem in situation.key_problems]
-    sentences += (gap.sentence for gap in report.findings if gap.name == KEY_METRIC and gap.cause == LASTING_GAP)
+def _key_trouble(situation: Situation, report: CoverageReport, kept_id: str | None = None) -> str:
+    """Return the first problem with keys that is open after this check, unless only a kept HSM lacks the key."""
+    problems = (problem for problem in situation.key_problems if hsms_that_missed_keys([problem]) != {kept_id})
+    sentences = [problem.finding.says for problem in problems]
+    gaps = (gap for gap in report.findings if gap.name == KEY_METRIC and gap.cause == LASTING_GAP)
+    sentences += (gap.sentence for gap in gaps if gap.hsms != (kept_id,))
     return next(iter(sentences), "")
+
+
+def _with_proof_first(deletion: Step) -> Step:
+    """Let a repair learn early that it keeps its HSM, so that only the clients' check can stop it before."""
+    if not any(RepairTerms.of(check.inputs).fault for check in deletion.preconditions):
+        return deletion
+    turns: dict[str, int] = {SafetyCheck.SETTLED: 0, SafetyCheck.REACH: 1, SafetyCheck.LAST_COPY: 2}
+    checks = sorted(deletion.preconditions, key=lambda check: turns.get(check.key, len(turns)))
+    return replace(deletion, preconditions=tuple(checks))
+
+
+def _as_announcement(last_copy: Precondition, guard: RepairGuard) -> Precondition:
+    """Word the check of a plan that has listed no keys yet. Its warning says what keeping the HSM means."""
+    what = f"{guard.faulty.hsm.hsm_id} is deleted only on proof"
+    if all(copy.is_unproven for copy in guard.risks.copies):
+        why = f"it must answer, and every crypto user's keys must be listed. {guard.risks.backup}".rstrip(". ")
+        return replace(last_copy, what=what, why=why)
+    return replace(last_copy, what=what, why="for now, " + last_copy.why)
+
+
+def _keeping_warning(hsm_id: str, last_copy: Precondition) -> str:
+    """Say what keeping the HSM means. No override is offered where the counts show a loss."""
+    warning = f"without proof, {hsm_id} is kept until it is back or AWS has replaced it. {WHILE_KEPT}"
+    if last_copy.marks.shows_loss:
+        return warning
+    return f"{warning}. To delete it anyway: " + waive(LAST_COPY_WAIVER)
 
 
 def _left_over(situation: Situation, faulty_id: str) -> LeftOver | None:

@@ -338,6 +338,8 @@ class Cloud(FakePlane):
 
     def _back_up_daily(self, cluster_id):
         self._back_up(cluster_id)
+        if cluster_id in self.true:
+            self.true[cluster_id].back_up(self.true[cluster_id].hsms)
         self.timeline.later(DAY, partial(self._back_up_daily, cluster_id))
 
     def _back_up(self, cluster_id):

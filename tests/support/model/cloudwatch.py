@@ -35,7 +35,7 @@ class CloudWatch:
         if "metrics denied" in self._cloud.obstacles:
             raise Denied("cloudwatch:GetMetricData", "not authorized")
         if span.total_seconds() > DAY:
-            return {hsm_id: self._last_day(cluster_id, hsm_id, metric) for hsm_id, cluster_id in hsms.items()}
+            return {hsm_id: self._outer_days(cluster_id, hsm_id, metric) for hsm_id, cluster_id in hsms.items()}
         end = self._clock.monotonic() + self._clock.ahead
         start = end - span.total_seconds()
         return {hsm_id: self._series(cluster_id, hsm_id, metric, start, end) for hsm_id, cluster_id in hsms.items()}
@@ -75,8 +75,17 @@ class CloudWatch:
             periods.setdefault(began, set()).add(sample.value)
         return periods
 
+    def _outer_days(self, cluster_id, hsm_id, metric):
+        """Of the daily values, only those of the first and the last day on which the HSM lived."""
+        last = self._last_day(cluster_id, hsm_id, metric)
+        if not last:
+            return []
+        hsm = self._hsms(cluster_id)[hsm_id]
+        joined, counts = hsm.counts[0]
+        first = _reported(metric, int(max(joined, hsm.measured_from) // DAY * DAY // MINUTE), counts)
+        return [*(sample for sample in first if sample.at < last[0].at), *last]
+
     def _last_day(self, cluster_id, hsm_id, metric):
-        """Of the daily values, only that of the last day on which the HSM lived."""
         hsm = self._hsms(cluster_id).get(hsm_id)
         ended = self._clock.monotonic()
         for began, counts in reversed(hsm.counts if hsm else []):

@@ -79,6 +79,7 @@ class TrueCluster:
             hsm_id: TrueHsm(dict(keys), dict(users), counts=[(LONG_AGO, (len(keys), len(users)))]) for hsm_id in hsm_ids
         }
         self.former_hsms = {}
+        self._backup = TrueHsm(keys, users)
         self.backed_up_hsm = None
         """The HSM from which new ones are filled, if a test decides that."""
         self.owners = {label: copy.owner for label, copy in keys.items()}
@@ -118,6 +119,8 @@ class TrueCluster:
             hsm.keys |= keys
             hsm.users[owner] = CRYPTO_USER
             hsm.counts = [(LONG_AGO, (len(hsm.keys), len(hsm.users)))]
+        self._backup.keys |= keys
+        self._backup.users[owner] = CRYPTO_USER
 
     def copies(self, name, among=None):
         hsm_ids = self.hsms if among is None else among
@@ -145,18 +148,30 @@ class TrueCluster:
         return names
 
     def lost_with(self, hsm_id):
-        """The last copies that the HSM's deletion destroys. Those of the last HSM stay in its backup."""
-        return self.last_copies(hsm_id) if len(self.hsms) > 1 else []
+        """The last copies that the HSM's deletion destroys. The last HSM makes a backup, unless it is dead."""
+        if len(self.hsms) > 1:
+            return self.last_copies(hsm_id)
+        is_dead = hsm_id in self.hsms and self.hsms[hsm_id].is_dead
+        return [name for name in self.last_copies(hsm_id) if is_dead and name not in self._backup.shelf(name)]
+
+    def back_up(self, hsm_ids):
+        """The first of these HSMs that lives makes a backup."""
+        for hsm in (self.hsms[hsm_id] for hsm_id in hsm_ids if not self.hsms[hsm_id].is_dead):
+            self._backup = TrueHsm(dict(hsm.keys), dict(hsm.users))
+            return
 
     def join(self, hsm_id):
-        """AWS restores a new HSM from the backup of a member that nobody can choose, or of the last one."""
-        members = [hsm for hsm in self.hsms.values() if not hsm.is_dead] or list(self.hsms.values())
-        source = self.backed_up_hsm or self._chance.choice(members or list(self.former_hsms.values())[-1:])
+        """AWS restores a new HSM from the backup of a living member that nobody can choose, or from the last backup."""
+        members = [hsm for hsm in self.hsms.values() if not hsm.is_dead]
+        source = self.backed_up_hsm
+        if source is None or any(source is hsm and hsm.is_dead for hsm in self.hsms.values()):
+            source = self._chance.choice(members or [self._backup])
         self.hsms[hsm_id] = TrueHsm(dict(source.keys), dict(source.users))
         self.record(hsm_id, "CN_RESTORE_END")
 
     def leave(self, hsm_id):
         if hsm_id in self.hsms:
+            self.back_up([hsm_id])
             self.set_dead(hsm_id, is_dead=True)
             self.hsms[hsm_id].left_at = self._timeline.now
             self.former_hsms[hsm_id] = self.hsms.pop(hsm_id)

@@ -70,6 +70,15 @@ def _one_hsm(world: FaultyWorld) -> None:
     cluster_with(hsms=world.plane.held[CLUSTER].hsms[:1])(world)
 
 
+def _failed_hsm_is_replaced(world: FaultyWorld) -> None:
+    hsms = world.plane.held[CLUSTER].hsms
+    cluster_with(hsms=(*hsms, replace(hsms[1], hsm_id="hsm-nnnnnnnnnnn", eni_id="eni-nnnnnn", address="127.16.2.99")))(
+        world
+    )
+    world.estate.sick = {HSMS[1]}
+    world.estate.keys = {HSMS[1]: ()}
+
+
 def _old_backup(world: FaultyWorld) -> None:
     world.plane.backup_list = tuple(
         replace(backup, created=NOW - timedelta(days=2)) for backup in world.plane.backup_list
@@ -124,6 +133,7 @@ _FAILED_STORE = KeyStore(store_id="cks-1", name="vault", cluster_id=CLUSTER, sta
 _HOLD = Hold(cluster_id=CLUSTER, reason="an audit", set_at=NOW, set_by="ann")
 SITUATIONS = {
     "CloudHsmHsmFailed": Situation(1, (FAULTS["node-down"],), CLOUDWATCH_FAILS, HSMS[1]),
+    "CloudHsmFailedHsmKept": Situation(15, (_failed_hsm_is_replaced,), CLOUDWATCH_FAILS, HSMS[1]),
     "CloudHsmClusterState": Situation(5, (cluster_with(state=ClusterState.DEGRADED),), AWS_FAILS, "degraded"),
     "CloudHsmNoRedundancy": Situation(15, (_one_hsm,), AWS_FAILS, HSMS[0]),
     "CloudHsmKeyMissing": Situation(1, (FAULTS["key-missing"], check_keys), _history_fails, HSMS[1]),

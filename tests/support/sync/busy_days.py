@@ -237,6 +237,13 @@ class BusyDay:
             tally[f"{kind} losses reported"] += loss.is_reported
         return tally
 
+    def days_of_change(self, cluster_id, hsm_ids, metric, since):
+        """Its history is one day, of which only the recent counts are read."""
+        return dict.fromkeys(hsm_ids, (self.world.clock.now(),))
+
+    def samples_of_day(self, cluster_id, hsm_ids, metric, day):
+        return {}
+
     def tried_removals(self, hours: int, password: Path, *, every_key: bool) -> Counter[str]:
         """Plan the removal of some HSM without a waiver, up to five minutes after a check."""
         context = replace(CONTEXT, password=Source(SourceKind.FILE, (str(password),)))

@@ -142,7 +142,7 @@ def test_without_a_suspect_each_hsm_is_read(hsms, looks, titles):
 
 
 def test_beside_an_unlisted_user_the_repair_says_whose_keys_it_must_list():
-    (problem,) = judged(unlisted("bob", "kmsuser"), missing(), hsms=(GOOD, FAULTY, THIRD), hold=None)
+    (problem,) = judged(unlisted("bob"), missing(), hsms=(GOOD, FAULTY, THIRD), hold=None)
     repair, support = (step for step in problem.remedy.steps if step.due)
     assert "--repair" in repair.command
     assert repair.says.endswith("It must list the keys of bob.")
@@ -183,26 +183,27 @@ def test_a_machine_without_a_client_host_leaves_the_repair_to_another():
 
 @pytest.mark.parametrize(
     ("owners", "lacking", "verb"),
-    [(["bob"], FAULTY, "sync evidence"), ([], FAULTY, "hsm replace"), (["bob"], GOOD, "hsm replace")],
+    [(["bob"], FAULTY, "sync evidence"), ([], FAULTY, "hsm replace"), (["bob"], GOOD, None)],
 )
 def test_nor_for_a_failed_hsm_that_has_missed_a_key(owners, lacking, verb):
     holders = tuple(hsm for hsm in (GOOD, FAULTY, NEW) if hsm is not lacking)
     looks = (missing((lacking,), holders, read=True), replace(CHECKED, details={UNLISTED_OWNERS: owners}))
     situation = Situation(cluster=replace(three_hsms(), hsms=(GOOD, FAILED, NEW)), now=NOW, observations=looks)
-    assert [step.command.verb for step in failed_hsm_steps(FAILED, situation) if step.due] == [verb]
+    steps = failed_hsm_steps(FAILED, situation)
+    assert [step.command.verb if step.command else None for step in steps if step.due] == [verb]
 
 
 @pytest.mark.parametrize(
     ("owner", "count", "advice"),
     [
-        ("kmsuser", 39, "--repair"),
+        ("kmsuser", 39, "sync evidence"),
         ("kmsuser", 40, "sync evidence"),
         ("kmsuser", 38, "sync evidence"),
         ("kmsuser", None, "sync evidence"),
         ("bob", 39, "sync evidence"),
     ],
 )
-def test_beside_a_key_store_a_failed_hsm_is_removed_only_if_the_counts_agree(owner, count, advice):
+def test_beside_a_key_store_no_count_lets_a_failed_hsm_go_that_has_missed_a_key(owner, count, advice):
     assert advice in due_for_failed_hsm(owner, count)
 
 
@@ -249,15 +250,15 @@ def due_beside_key_store(extra_keys, purchase=BOUGHT, notes=()):
 @pytest.mark.parametrize(
     ("extra_keys", "advice"),
     [
-        ([0] * 30, "--repair"),
-        ([0, 3, -2, 1, -3] * 6, "--repair"),
+        ([0] * 30, "--allow-last-copy REASON"),
+        ([0, 3, -2, 1, -3] * 6, "--allow-last-copy REASON"),
         ([-1] * 30, f"hsm remove {FAULTY.hsm_id} --allow-unequal REASON --allow-last-copy REASON"),
         ([1] * 30, f"Do not remove {FAULTY.hsm_id}"),
-        ([], "no recent key counts"),
+        ([], "does not count the keys"),
     ],
     ids=["equal", "busy", "one fewer", "one more", "not counted"],
 )
-def test_beside_a_key_store_the_counts_decide_on_the_removal(extra_keys, advice):
+def test_beside_a_key_store_no_count_replaces_the_override(extra_keys, advice):
     step = due_beside_key_store(extra_keys)
     assert advice in f"{step.says} {step.command}"
 
@@ -642,7 +643,7 @@ def test_a_failed_hsm_is_repaired_unless_another_hold_keeps_it():
     three = (GOOD, FAILED, NEW)
     assert due(hsms=(GOOD, FAILED), hold=None) == {"hsm replace"}
     assert due(hsms=three, hold=None) == {"hsm replace"}
-    assert due(hsms=three, hold=None, has_cli_host=False) == {"hsm replace"}
+    assert due(hsms=three, hold=None, has_cli_host=False) == set()
     assert due(CHECKED, hsms=three, hold=None) == {"hsm replace"}
     assert due(CHECKED, missing(), hsms=three) == {"hsm replace"}
     assert due(CHECKED, missing(), hsms=three, for_keys=False) == {"sync hold release"}

@@ -65,12 +65,15 @@ def test_no_other_confirmed_change_of_a_healthy_cluster_asks(line):
         assert keyboard.asked == []
 
 
-@pytest.mark.parametrize(("events", "says"), [((), "only counted"), ((is_dead, waits(12 * MINUTE)), "were not listed")])
-def test_an_hsm_that_has_missed_no_key_goes_although_the_passwords_are_declined(events, says):
+@pytest.mark.parametrize(
+    ("events", "code", "says"),
+    [((), ExitCode.OK, "only counted"), ((is_dead, waits(12 * MINUTE)), ExitCode.CONFLICT, "were not listed")],
+)
+def test_only_a_healthy_hsm_goes_although_the_passwords_are_declined(events, code, says):
     with typing(*events) as (scene, keyboard):
         keyboard.answers = {OPS: "", PAY: ""}
         removed = keyboard.run(remove(scene, UNEQUAL))
-        assert removed.code == ExitCode.OK
+        assert removed.code == code
         assert says in removed.err
         assert keyboard.asked == [OPS, PAY]
 
@@ -180,27 +183,30 @@ def confirmed_repair(scene, keyboard):
 
 def test_equal_counts_do_not_clear_a_failed_hsm_whose_keys_can_still_be_listed():
     with typing(lacks("kek-1"), alone_has("kek-2"), is_degraded, waits(HOUR)) as (scene, keyboard):
-        assert "so its keys must be listed" in confirmed_repair(scene, keyboard).err
-        assert keyboard.run("sync check orders --via login").code == ExitCode.NO
+        assert "kek-2" in confirmed_repair(scene, keyboard).err
         assert confirmed_repair(scene, keyboard).code != ExitCode.OK
         assert scene.lost_items == []
 
 
-@pytest.mark.parametrize(("level", "is_deleted"), [("login", True), ("host", False)])
-def test_the_repair_of_a_failed_hsm_that_answers_goes_on_after_a_listing(level, is_deleted):
+def test_the_repair_of_a_failed_hsm_that_answers_asks_every_owner_once():
     with typing(is_degraded, waits(HOUR)) as (scene, keyboard):
-        confirmed_repair(scene, keyboard)
-        keyboard.run(f"sync check orders --via {level}")
-        assert (confirmed_repair(scene, keyboard).code == ExitCode.OK) is is_deleted
-        assert len(scene.cloud.purchases) == 1
+        repaired = confirmed_repair(scene, keyboard)
+        assert repaired.code == ExitCode.OK, repaired.err
+        assert len(keyboard.asked) == len({*keyboard.asked}) == 4
 
 
-@pytest.mark.parametrize(
-    ("fault", "settings"), [(is_dead, {}), (is_degraded, {"user": "", "password": None, "crypto_users": ()})]
-)
-def test_counts_clear_a_failed_hsm_whose_keys_nobody_can_list(fault, settings):
-    with typing(fault, waits(HOUR), **settings) as (scene, keyboard):
-        assert confirmed_repair(scene, keyboard).code == ExitCode.OK
+def test_an_earlier_listing_is_no_proof():
+    with typing(is_degraded, waits(HOUR)) as (scene, keyboard):
+        keyboard.run("sync check orders --via login")
+        kept = scene.run(f"{scene.repair_line} --confirm 4d5e6f")
+        assert kept.code == ExitCode.PARTIAL
+        assert "type the passwords at a terminal" in kept.err
+
+
+def test_the_repair_of_a_dead_hsm_asks_for_no_password_that_cannot_give_proof():
+    with typing(is_dead, waits(HOUR)) as (scene, keyboard):
+        assert confirmed_repair(scene, keyboard).code == ExitCode.PARTIAL
+        assert keyboard.asked == []
 
 
 def test_the_refusal_names_a_host_that_could_not_list_the_keys():

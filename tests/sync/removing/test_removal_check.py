@@ -250,9 +250,9 @@ def test_the_keys_of_a_degraded_hsm_that_the_host_does_not_reach_are_unknown(wor
     assert "connected to 2 of 3" in planned(world, stored, f"hsm remove {SICK}").out
 
 
-def test_without_a_client_host_equal_counts_suffice_for_a_degraded_hsm(world):
+def test_without_a_client_host_equal_counts_do_not_suffice_for_a_degraded_hsm(world):
     FAULTS["hsm-degraded"](world)
-    assert planned(world, replace(world.context, clients=()), f"hsm remove {SICK}").code == ExitCode.OK
+    assert planned(world, replace(world.context, clients=()), f"hsm remove {SICK}").code == ExitCode.CONFLICT
 
 
 def test_without_a_client_host_a_dead_only_hsm_is_sent_to_the_repair_before_a_purchase(world):
@@ -510,15 +510,17 @@ def test_a_reading_must_show_a_user_in_each_role_and_agree_that_it_differs(roles
     assert user_remains("bob", users, [B, C], EVIDENCE) is remains
 
 
-def test_a_key_that_the_other_hsms_list_does_not_keep_a_dead_hsm(world, stored):
+def test_a_key_that_the_other_hsms_list_is_not_at_risk_on_an_unreached_hsm(world, stored):
     list_keys(world, "kek")
     hsmctl(world, "sync", "check", context=stored)
     world.consoles.cluster.connected.discard(SICK)
     line = f"hsm remove {SICK} {UNEQUAL}"
     list_keys(world)
-    assert planned(world, stored, line).code == ExitCode.CONFLICT
+    assert "kek" in planned(world, stored, line).out
     list_keys(world, "kek", coverage="full")
-    assert planned(world, stored, line).code == 0
+    refused = planned(world, stored, line)
+    assert "kek" not in refused.out
+    assert "has already missed a key, and its keys were not listed" in refused.out
 
 
 def test_what_the_guard_finds_counts_even_if_it_cannot_be_stored(world, stored):

@@ -26,6 +26,7 @@ pytest_plugins = ["support.changes.fixtures"]
 A, B, C = HSMS
 UNEQUAL = "--allow-unequal test"
 PARK = "cluster scale orders --to 0 --allow-outage test"
+LAST_COPY = "--allow-last-copy test"
 CONFIRM = "--confirm 4d5e6f"
 
 
@@ -57,14 +58,19 @@ def reports(*, unhealthy=(), stopped=(), new=(), unreported=(), late=()):
 )
 def test_the_signs_of_life(health, connected, life):
     view = None if connected is None else HostView("app1", connected)
-    assert replace(judge_life(three_hsms(), health, view), doubt="") == life
+    assert replace(judge_life(three_hsms(), health, view), doubt="", reported_at=None) == life
 
 
 @pytest.mark.parametrize(
     ("health", "connected", "life"),
     [
         pytest.param(reports(), 0, HsmLife(), id="all have a metric since the miss"),
-        pytest.param(reports(late=[A]), 0, HsmLife(unnamed_count=1, missed_at=NOW), id="one has none yet"),
+        pytest.param(
+            reports(late=[A]),
+            0,
+            HsmLife(unnamed_count=1, missed_at=NOW, living_ids={*HSMS} - {A}),
+            id="one has none yet",
+        ),
         pytest.param(reports(late=HSMS), 2, HsmLife(unnamed_count=1, missed_at=NOW), id="the host reaches the others"),
         pytest.param(reports(stopped=[A]), 0, HsmLife(doubtful_ids={A}), id="no metric comes from a stopped one"),
         pytest.param(reports(unreported=HSMS), 0, HsmLife(unnamed_count=3), id="none can be awaited"),
@@ -111,7 +117,10 @@ def test_the_overrides_remain_the_way_on():
     with playing("plain") as scene:
         is_mute(scene)
         overrides = f"{UNEQUAL} --allow-outage test --allow-single-az test"
-        assert scene.run(f"cluster scale orders --to 2 {overrides} {CONFIRM}").code == ExitCode.OK
+        line = f"cluster scale orders --to 2 {overrides} {CONFIRM}"
+        assert "may be dead" in scene.run(line).err
+        waits(10 * MINUTE)(scene)
+        assert scene.run(f"{line} {LAST_COPY}").code == ExitCode.OK
 
 
 def test_an_hsm_that_dies_after_the_plan_stops_the_deletion():
@@ -128,15 +137,18 @@ def test_scaling_takes_a_mute_hsm_first(place, events):
         scene.faulty = list(scene.cluster.hsms)[place]
         is_mute(scene)
         waits(20 * MINUTE)(scene)
-        assert scene.run(f"cluster scale orders --to 2 {UNEQUAL} {CONFIRM}").code == ExitCode.OK
+        line = f"cluster scale orders --to 2 {UNEQUAL} {CONFIRM}"
+        assert scene.run(line).code == ExitCode.CONFLICT
+        assert scene.run(f"{line} {LAST_COPY}").code == ExitCode.OK
         assert scene.faulty not in scene.cluster.hsms
 
 
 @pytest.mark.parametrize("silence", [20 * MINUTE, 3 * DAY])
-def test_a_mute_hsm_is_repaired_without_an_override(silence):
+def test_a_mute_hsm_gets_a_replacement_without_an_override(silence):
     with playing("plain", is_mute, waits(silence)) as scene:
-        assert scene.run(f"{scene.repair_line} {CONFIRM}").code == ExitCode.OK
-        assert scene.faulty not in scene.cluster.hsms
+        assert scene.run(f"{scene.repair_line} {CONFIRM}").code == ExitCode.PARTIAL
+        assert scene.faulty in scene.cluster.hsms
+        assert len(scene.cluster.hsms) == 4
 
 
 @pytest.mark.parametrize("events", [(), (waits(HOUR), has_no_host)], ids=["too early", "no host"])
@@ -273,7 +285,7 @@ def test_only_a_working_hsm_covers_its_zone(has_key_store, is_dead, code):
         team.cloud.timeline.sleep(HOUR)
         team.orders.set_dead(leaving_id, is_dead=is_dead)
         team.cloud.timeline.sleep(10 * MINUTE)
-        assert laptop.run(f"hsm remove {leaving_id} {UNEQUAL} --dry-run").code == code
+        assert laptop.run(f"hsm remove {leaving_id} {UNEQUAL} {LAST_COPY} --dry-run").code == code
 
 
 @pytest.mark.parametrize("fault", ["silent", "wrong CA", "broken cli", "unknown cli"])
@@ -309,7 +321,7 @@ def test_a_host_that_knows_only_a_dead_hsm_says_nothing_of_the_others():
         for name in (FIRST_HOST, SECOND_HOST):
             team.hosts[name].addresses = team.addresses(team.orders, [dead_id])
         team.cloud.timeline.sleep(10 * MINUTE)
-        assert laptop.run(f"hsm remove {dead_id} {UNEQUAL} --dry-run").code == ExitCode.OK
+        assert laptop.run(f"hsm remove {dead_id} {UNEQUAL} {LAST_COPY} --dry-run").code == ExitCode.OK
 
 
 def test_another_host_can_show_that_all_hsms_live():
@@ -318,12 +330,13 @@ def test_another_host_can_show_that_all_hsms_live():
         assert laptop.run(f"cluster scale orders --to 2 {UNEQUAL} --dry-run").code == ExitCode.OK
 
 
-def test_without_any_source_the_plan_says_so_and_passes():
+def test_without_any_source_the_last_hsm_needs_the_override():
     with team_of_orders(size=1) as (_, laptop):
         laptop.lacks |= {"VPN", "IAM role"}
         planned = laptop.run(f"{PARK} --dry-run")
-        assert planned.code == ExitCode.OK
-        assert "nothing shows that the HSMs work" in planned.out
+        assert planned.code == ExitCode.CONFLICT
+        assert "nothing shows that the last HSM works" in planned.out
+        assert laptop.run(f"{PARK} {LAST_COPY} {CONFIRM}").code == ExitCode.OK
 
 
 @pytest.mark.parametrize(

@@ -18,6 +18,7 @@ from hsmctl.state.remember import remember_deletion, store
 pytestmark = pytest.mark.extended
 
 KMS_KEY = "kek-90"
+ACCEPTED = "--allow-last-copy accepted"
 
 
 class Incident:
@@ -87,6 +88,22 @@ class Incident:
         assert len(self.cloud.purchases) == bought
         assert not self.cloud.open_operations
 
+    def assert_kept(self, ran, why, *, bought):
+        assert ran.code == ExitCode.PARTIAL, ran.err
+        assert why in ran.err
+        assert self.faulty in self.cluster.hsms
+        assert len(self.cloud.purchases) == bought
+        assert not self.cloud.open_operations
+
+    def assert_only_proof_is_missing(self):
+        """The repair keeps the HSM without naming a risk, and deletes it with the override."""
+        ran = self.repair()
+        assert ran.code == ExitCode.PARTIAL, ran.err
+        assert re.search(f"is billed: {self.faulty} has failed, and (its keys|hsmctl cannot list)", ran.err), ran.err
+        assert self.faulty in self.cluster.hsms
+        assert not self.is_held
+        self.assert_repaired(self.repair(ACCEPTED))
+
 
 @contextmanager
 def incident_with(unlisted_owner="", **setting):
@@ -125,9 +142,17 @@ def test_the_first_advice_leads_to_a_healthy_cluster(fault, setting):
         line = incident.advice()[0]
         if "each-hsm" in line:
             line = incident.advice(line)[0]
+        if fault is Incident.lose_key and "unlisted_owner" in setting:
+            assert "--repair" not in line
+            incident.assert_stopped(incident.repair(), "cannot list the keys of kmsuser", bought=0)
+            incident.assert_repaired(incident.repair(ACCEPTED))
+            return
         assert line.startswith(f"hsm replace {incident.faulty} --repair")
         assert "--allow" not in line
-        incident.assert_repaired(incident.repair())
+        if fault is Incident.die or "unlisted_owner" in setting:
+            incident.assert_only_proof_is_missing()
+        else:
+            incident.assert_repaired(incident.repair())
         status = incident.run("status orders")
         assert status.code == ExitCode.OK, status.out
 
@@ -140,12 +165,11 @@ def delete_the_others(incident):
 
 
 @pytest.mark.parametrize("age", [0, 3 * DAY])
-def test_the_only_hsm_is_replaced_without_an_override(incident, age):
+def test_the_only_hsm_gets_a_replacement_without_an_override(incident, age):
     delete_the_others(incident)
     incident.die()
     incident.sleep(age)
-    ran = incident.repair()
-    assert ran.code == ExitCode.OK, ran.err
+    incident.assert_kept(incident.repair(), "its keys were not listed", bought=1)
 
 
 @pytest.mark.sample(law=10)
@@ -157,7 +181,9 @@ def test_the_only_hsm_stays_if_its_backup_lacks_a_key(incident):
     delete_the_others(incident)
     incident.cluster.join = join_from_an_old_backup
     incident.die()
-    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+    incident.assert_kept(incident.repair(), "is kept", bought=1)
+    incident.sleep(20 * MINUTE)
+    assert "may hold the last copy" in incident.run("status orders").out
 
 
 def test_the_advice_buys_no_second_hsm_for_a_dead_one_that_must_stay(incident):
@@ -169,11 +195,11 @@ def test_the_advice_buys_no_second_hsm_for_a_dead_one_that_must_stay(incident):
     incident.die()
     incident.repair()
     incident.sleep(3 * DAY)
-    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+    incident.assert_kept(incident.repair(), "would destroy 1 key", bought=1)
     assert incident.advice()[0].startswith("sync evidence")
 
 
-@pytest.mark.parametrize(("was_tried", "why"), [(True, "would destroy 1 key"), (False, "counted before the failure")])
+@pytest.mark.parametrize(("was_tried", "why"), [(True, "would destroy 1 key"), (False, "its keys were not listed")])
 def test_a_surplus_outlasts_the_hsms_that_showed_it(incident, was_tried, why):
     incident.leave_sole_copy("kek-2")
     incident.sleep(5 * MINUTE)
@@ -185,7 +211,7 @@ def test_a_surplus_outlasts_the_hsms_that_showed_it(incident, was_tried, why):
         incident.cloud.add_hsm(incident.cluster.cluster_id, zone)
     incident.sleep(HOUR)
     delete_the_others(incident)
-    incident.assert_stopped(incident.repair(), why, bought=1)
+    incident.assert_kept(incident.repair(), why, bought=1)
 
 
 def test_a_missing_key_hides_no_last_copy_on_a_dead_hsm_that_was_never_read(incident):
@@ -195,7 +221,7 @@ def test_a_missing_key_hides_no_last_copy_on_a_dead_hsm_that_was_never_read(inci
     incident.cluster.create_key(incident.faulty, "cu_ops")
     incident.sleep(5 * MINUTE)
     incident.die()
-    incident.assert_stopped(incident.repair(), "lacked more keys than", bought=1)
+    incident.assert_kept(incident.repair(), "lacked more keys than", bought=1)
 
 
 def lack_and_check(incident, names, hsm_ids):
@@ -211,7 +237,7 @@ def test_unequal_counts_hide_no_last_copy_behind_missing_keys(incident, labels, 
     incident.cluster.create_key(incident.faulty, "cu_ops")
     incident.sleep(5 * MINUTE)
     incident.die()
-    incident.assert_stopped(incident.repair(), "lacked more keys than", bought=1)
+    incident.assert_kept(incident.repair(), "lacked more keys than", bought=1)
 
 
 def test_a_missing_user_hides_no_last_copy_on_a_dead_hsm(incident):
@@ -220,22 +246,22 @@ def test_a_missing_user_hides_no_last_copy_on_a_dead_hsm(incident):
     incident.cluster.record(incident.faulty)
     incident.sleep(5 * MINUTE)
     incident.die()
-    incident.assert_stopped(incident.repair(), "lacked more users than", bought=1)
+    incident.assert_kept(incident.repair(), "lacked more users than", bought=1)
     assert not any("--repair" in line for line in incident.advice())
 
 
 @pytest.mark.parametrize("names", [["kek-1", "kek-3"], ["cu_report"]])
-def test_a_dead_hsm_whose_counts_fit_what_it_lacked_is_replaced(incident, names):
+def test_a_dead_hsm_whose_counts_fit_what_it_lacked_shows_no_risk(incident, names):
     lack_and_check(incident, names, [incident.faulty])
     incident.die()
-    incident.assert_repaired(incident.repair())
+    incident.assert_only_proof_is_missing()
 
 
 def test_a_dead_hsm_stays_if_the_other_holder_of_a_key_loses_it(incident):
     lack_and_check(incident, ["kek-2"], incident.others[:1])
     incident.die()
     incident.leave_sole_copy("kek-2")
-    incident.assert_stopped(incident.repair(), "no longer list the key kek-2", bought=1)
+    incident.assert_kept(incident.repair(), "no longer list the key kek-2", bought=1)
     assert not any("--repair" in line for line in incident.advice())
 
 
@@ -250,7 +276,7 @@ def test_a_key_that_only_the_dead_hsm_had_is_named_once(incident):
     lack_and_check(incident, ["kek-2"], incident.others)
     incident.die()
     ran = incident.repair()
-    incident.assert_stopped(ran, "kek-2", bought=1)
+    incident.assert_kept(ran, "kek-2", bought=1)
     assert "no longer list" not in ran.err
 
 
@@ -261,7 +287,7 @@ def test_a_surplus_beside_a_missing_key_is_named_once(incident):
     incident.sleep(5 * MINUTE)
     incident.die()
     ran = incident.repair()
-    incident.assert_stopped(ran, "would destroy", bought=1)
+    incident.assert_kept(ran, "would destroy", bought=1)
     assert "lacked more" not in ran.err
 
 
@@ -312,7 +338,7 @@ def test_a_key_that_hsmctl_has_deleted_is_no_hidden_copy(incident):
     history = machine.hsmctl(machine.context, folder=machine.folder).history
     remember_deletion(history, incident.cluster.cluster_id, machine.clock.now(), lambda finding: bool(finding.key))
     incident.sleep(HOUR)
-    incident.assert_repaired(incident.repair())
+    incident.assert_only_proof_is_missing()
 
 
 def test_a_user_that_came_after_the_failure_is_no_hidden_copy(incident):
@@ -322,7 +348,7 @@ def test_a_user_that_came_after_the_failure_is_no_hidden_copy(incident):
         incident.cluster.record(hsm_id)
     incident.sleep(5 * MINUTE)
     incident.run("sync check orders")
-    incident.assert_repaired(incident.repair())
+    incident.assert_only_proof_is_missing()
 
 
 def test_an_hsm_that_answers_has_no_hidden_copy(incident):
@@ -394,7 +420,7 @@ def test_it_uses_an_hsm_that_somebody_has_added(incident, fault, minutes):
     incident.run("sync check orders")
     incident.cloud.add_hsm(incident.cluster.cluster_id, "eu-central-1a")
     incident.sleep(minutes * MINUTE)
-    incident.assert_repaired(incident.repair())
+    incident.assert_repaired(incident.repair(ACCEPTED if fault is Incident.die else ""))
     assert not incident.cloud.purchases
 
 
@@ -409,8 +435,8 @@ def test_a_dead_hsm_beside_an_older_one_of_its_az_gets_a_new_one(incident):
     incident.cloud.add_hsm(incident.cluster.cluster_id, "eu-central-1a")
     incident.sleep(HOUR)
     incident.die()
-    assert incident.repair().code == ExitCode.OK
-    assert len(incident.cluster.hsms) == 4
+    assert incident.repair().code == ExitCode.PARTIAL
+    assert len(incident.cluster.hsms) == 5
 
 
 @pytest.mark.sample(law=10)
@@ -435,10 +461,13 @@ def test_two_faulty_hsms_are_repaired_in_turn(incident, is_dead):
         else:
             incident.cluster.lose("kek-1", [hsm_id])
     incident.sleep(HOUR)
-    assert incident.repair().code == (ExitCode.OK if is_dead else ExitCode.PARTIAL)
+    assert incident.repair().code == ExitCode.PARTIAL
     incident.faulty = incident.others[0]
     assert incident.advice()[0].startswith(f"hsm replace {incident.faulty} --repair")
-    incident.assert_repaired(incident.repair())
+    if is_dead:
+        incident.assert_kept(incident.repair(), "its keys were not listed", bought=2)
+    else:
+        incident.assert_repaired(incident.repair())
 
 
 @pytest.mark.parametrize(
@@ -447,14 +476,14 @@ def test_two_faulty_hsms_are_repaired_in_turn(incident, is_dead):
 def test_a_last_copy_that_appears_after_the_purchase_stops_it(beside_kms, name, why):
     beside_kms.lose_key()
     beside_kms.after_joining = lambda _: beside_kms.leave_sole_copy(name)
-    beside_kms.assert_stopped(beside_kms.repair(), why, bought=1)
+    beside_kms.assert_stopped(beside_kms.repair(ACCEPTED), why, bought=1)
 
 
 @pytest.mark.sample(law=10)
 def test_a_last_copy_that_appears_during_the_wait_stops_the_purchase(beside_kms):
     beside_kms.lose_key()
     beside_kms.cloud.timeline.later(MINUTE, lambda: beside_kms.leave_sole_copy(KMS_KEY))
-    beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=0)
+    beside_kms.assert_stopped(beside_kms.repair(ACCEPTED), "would destroy 1 key", bought=0)
 
 
 @pytest.mark.parametrize(
@@ -499,7 +528,7 @@ def test_the_surplus_of_a_dead_hsm_never_ages_and_stops_only_the_deletion(incide
     incident.die()
     incident.cluster.repair(incident.cluster.create_key(incident.others[0], "cu_ops"))
     incident.sleep(age)
-    incident.assert_stopped(incident.repair(), why, bought=1)
+    incident.assert_kept(incident.repair(), why, bought=1)
     assert not any("--repair" in line for line in incident.advice())
     assert incident.advice("status orders")[0].startswith("sync evidence")
 
@@ -510,7 +539,7 @@ def test_an_extra_key_does_not_vanish_in_merged_counts(incident):
     incident.sleep(5 * MINUTE)
     incident.die()
     incident.sleep(70 * DAY)
-    incident.assert_stopped(incident.repair(), "CloudWatch has merged", bought=1)
+    incident.assert_kept(incident.repair(), "CloudWatch has merged", bought=1)
     assert not any("--repair" in line for line in incident.advice())
 
 
@@ -521,14 +550,14 @@ def test_an_extra_user_does_not_vanish_in_merged_counts(incident):
     incident.sleep(5 * MINUTE)
     incident.die()
     incident.sleep(70 * DAY)
-    incident.assert_stopped(incident.repair(), "CloudWatch has merged", bought=1)
+    incident.assert_kept(incident.repair(), "CloudWatch has merged", bought=1)
 
 
-def test_merged_counts_that_were_steady_allow_the_repair(incident):
+def test_merged_counts_that_were_steady_show_no_risk(incident):
     incident.sleep(2 * HOUR)
     incident.die()
     incident.sleep(70 * DAY)
-    incident.assert_repaired(incident.repair())
+    incident.assert_only_proof_is_missing()
 
 
 def test_merged_counts_hide_no_key_of_kms_on_a_failed_hsm_that_answers(beside_kms):
@@ -538,7 +567,7 @@ def test_merged_counts_hide_no_key_of_kms_on_a_failed_hsm_that_answers(beside_km
     beside_kms.die()
     beside_kms.cluster.hsms[beside_kms.faulty].is_dead = False
     beside_kms.sleep(70 * DAY)
-    beside_kms.assert_stopped(beside_kms.repair(), "CloudWatch has merged", bought=1)
+    beside_kms.assert_kept(beside_kms.repair(), "CloudWatch has merged", bought=1)
 
 
 def fall_silent(incident):
@@ -585,7 +614,7 @@ def test_new_keys_hide_no_surplus_that_nobody_saw(incident, fail, lasted, age):
     create_key_on_the_others(incident)
     incident.sleep(age)
     incident.run("sync check orders")
-    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+    incident.assert_kept(incident.repair(), "would destroy 1 key", bought=1)
 
 
 def test_new_keys_hide_no_surplus_of_a_degraded_hsm_whose_counts_end_later(incident):
@@ -593,7 +622,7 @@ def test_new_keys_hide_no_surplus_of_a_degraded_hsm_whose_counts_end_later(incid
     create_key_on_the_others(incident)
     incident.sleep(2 * HOUR)
     incident.die()
-    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+    incident.assert_kept(incident.repair(), "would destroy 1 key", bought=1)
 
 
 def test_new_keys_hide_no_surplus_of_an_unhealthy_hsm_that_still_counts(incident):
@@ -603,7 +632,7 @@ def test_new_keys_hide_no_surplus_of_an_unhealthy_hsm_that_still_counts(incident
     incident.sleep(6 * MINUTE)
     create_key_on_the_others(incident)
     incident.sleep(2 * HOUR)
-    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+    incident.assert_kept(incident.repair(), "would destroy 1 key", bought=1)
 
 
 @pytest.mark.parametrize("look", ["status", "sync check"])
@@ -614,7 +643,7 @@ def test_a_new_key_of_kms_hides_no_surplus_of_a_degraded_hsm_that_answers(beside
     create_key_on_the_others(beside_kms, "kmsuser")
     beside_kms.sleep(2 * HOUR)
     beside_kms.run(f"{look} orders")
-    beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=1)
+    beside_kms.assert_kept(beside_kms.repair(), "would destroy 1 key", bought=1)
 
 
 def test_a_check_that_only_counts_the_keys_of_kms_clears_no_surplus(beside_kms):
@@ -627,7 +656,7 @@ def test_a_check_that_only_counts_the_keys_of_kms_clears_no_surplus(beside_kms):
     beside_kms.sleep(2 * HOUR)
     assert beside_kms.run("sync check orders").code == ExitCode.OK
     beside_kms.die()
-    beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=1)
+    beside_kms.assert_kept(beside_kms.repair(), "would destroy 1 key", bought=1)
 
 
 def test_the_return_of_a_dead_hsm_clears_no_surplus_of_kms(beside_kms):
@@ -700,7 +729,7 @@ def test_a_plain_removal_forgets_a_surplus_after_a_passed_check(incident, name):
     note_surplus_that_is_copied_later(incident, name)
     incident.run("sync check orders")
     incident.die()
-    incident.assert_repaired(remove_unequal(incident))
+    incident.assert_stopped(remove_unequal(incident), "key: " + f"{incident.faulty} has failed, and its", bought=1)
 
 
 def test_a_plain_removal_forgets_a_surplus_once_the_count_has_changed(beside_kms):
@@ -735,7 +764,7 @@ def test_the_lead_during_a_batch_of_new_keys_is_no_surplus():
         incident.sleep(3 * HOUR)
         incident.degrade()
         incident.die()
-        incident.assert_repaired(incident.repair())
+        incident.assert_only_proof_is_missing()
 
 
 @pytest.mark.parametrize(("age", "missed_keys"), [(HOUR, 1), (0, 2)])
@@ -747,7 +776,7 @@ def test_a_batch_of_new_keys_hides_no_surplus(age, missed_keys):
         for _ in range(missed_keys):
             create_key_on_the_others(incident)
         fall_silent(incident)
-        incident.assert_stopped(incident.repair(), "would destroy", bought=1)
+        incident.assert_kept(incident.repair(), "would destroy", bought=1)
 
 
 def test_a_new_user_hides_no_surplus_that_nobody_saw(incident):
@@ -757,13 +786,13 @@ def test_a_new_user_hides_no_surplus_that_nobody_saw(incident):
         incident.cluster.hsms[hsm_id].users["cu_new"] = CRYPTO_USER
         incident.cluster.record(hsm_id)
     incident.sleep(2 * HOUR)
-    incident.assert_stopped(incident.repair(), "counted more users", bought=1)
+    incident.assert_kept(incident.repair(), "counted more users", bought=1)
 
 
 def test_a_degraded_hsm_stays_if_its_earlier_counts_cannot_be_read(incident):
     fall_silent(incident)
     incident.cloud.obstacles.add("old metrics denied")
-    incident.assert_stopped(incident.repair(), "GetMetricData", bought=1)
+    incident.assert_kept(incident.repair(), "GetMetricData", bought=1)
 
 
 @pytest.mark.parametrize(
@@ -776,13 +805,13 @@ def test_a_key_that_was_copied_late_is_no_surplus(incident, seconds, is_checked,
         incident.run("sync check orders")
     fail(incident)
     create_key_on_the_others(incident)
-    incident.assert_repaired(incident.repair())
+    incident.assert_only_proof_is_missing()
 
 
 def test_a_busy_cluster_shows_no_surplus_of_a_degraded_hsm():
     with incident_with("kmsuser", changes_an_hour=600) as incident:
         fall_silent(incident)
-        incident.assert_repaired(incident.repair())
+        incident.assert_only_proof_is_missing()
 
 
 def test_a_surplus_that_was_seen_outlasts_the_merging_of_its_counts(incident):
@@ -791,7 +820,7 @@ def test_a_surplus_that_was_seen_outlasts_the_merging_of_its_counts(incident):
     incident.repair("--dry-run")
     create_key_on_the_others(incident)
     incident.sleep(70 * DAY)
-    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+    incident.assert_kept(incident.repair(), "would destroy 1 key", bought=1)
 
 
 def test_a_surplus_is_forgotten_once_a_check_has_passed(incident):
@@ -805,15 +834,15 @@ def test_a_surplus_is_forgotten_once_a_check_has_passed(incident):
     incident.run("sync check orders")
     incident.die()
     assert "--repair" in incident.advice()[0]
-    incident.assert_repaired(incident.repair())
+    incident.assert_only_proof_is_missing()
 
 
 def test_a_new_key_hides_no_surplus_of_a_failed_hsm_that_still_counts(incident):
     degrade_with_a_sole_key(incident)
     incident.cloud.timeline.later(MINUTE, lambda: create_key_on_the_others(incident))
-    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+    incident.assert_kept(incident.repair(), "would destroy 1 key", bought=1)
     incident.sleep(3 * DAY)
-    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+    incident.assert_kept(incident.repair(), "would destroy 1 key", bought=1)
 
 
 def test_a_surplus_is_forgotten_once_the_failed_hsm_follows_the_others_again(incident):
@@ -822,21 +851,13 @@ def test_a_surplus_is_forgotten_once_the_failed_hsm_follows_the_others_again(inc
     incident.cluster.repair("kek-2")
     incident.cluster.repair(incident.cluster.create_key(incident.others[0], "cu_ops"))
     incident.sleep(HOUR)
-    incident.assert_repaired(incident.repair())
-
-
-@pytest.mark.parametrize("changes_an_hour", [0, 600])
-def test_the_plan_says_how_many_keys_the_counts_of_a_dead_hsm_can_hide(changes_an_hour):
-    with incident_with("kmsuser", changes_an_hour=changes_an_hour) as incident:
-        incident.die()
-        plan = " ".join(incident.repair("--dry-run").out.split())
-        assert bool(re.search(r"can hide about \d+ such key", plan)) == bool(changes_an_hour)
+    incident.assert_only_proof_is_missing()
 
 
 def test_a_dead_hsm_that_was_behind_stays_while_keys_are_unlisted(beside_kms):
     beside_kms.lose_key()
     beside_kms.die()
-    beside_kms.assert_stopped(beside_kms.repair(), "has already missed a key", bought=1)
+    beside_kms.assert_kept(beside_kms.repair(), "has already missed a key", bought=1)
     assert beside_kms.advice()[0].startswith("sync evidence")
 
 
@@ -852,15 +873,14 @@ def test_the_override_keeps_its_meaning(beside_kms):
         (lambda incident: incident.cluster.alter("cu_pay", incident.others[0], password="new"), "rejected"),
         (lambda incident: setattr(incident.cluster.hsms[incident.others[0]], "is_cut_off", True), "2 of 4 HSMs"),
         (lambda incident: incident.cloud.obstacles.add("metrics denied"), "GetMetricData"),
-        (lambda incident: incident.run("sync hold set orders --reason audit"), "is on hold"),
     ],
-    ids=["login", "network", "counts", "hold"],
+    ids=["login", "network", "counts"],
 )
-def test_a_dead_hsm_excuses_nothing_else(incident, obstacle, why):
+def test_a_repair_that_keeps_a_dead_hsm_says_what_else_is_wrong(incident, obstacle, why):
     incident.die()
     incident.degrade()
     obstacle(incident)
-    incident.assert_stopped(incident.repair(), why, bought=1)
+    incident.assert_kept(incident.repair(), why, bought=1)
 
 
 def test_a_dead_hsm_that_returns_is_judged_anew(beside_kms):
@@ -870,24 +890,25 @@ def test_a_dead_hsm_that_returns_is_judged_anew(beside_kms):
 
     beside_kms.die()
     beside_kms.after_joining = return_with_a_sole_key
+    beside_kms.repair()
+    beside_kms.sleep(20 * MINUTE)
     beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=1)
 
 
-def test_a_failure_that_the_plan_did_not_name_needs_a_new_plan(incident):
+def test_an_hsm_that_fails_during_its_repair_is_kept(incident):
     def fail(_):
         incident.cluster.set_dead(incident.faulty, is_dead=True)
         incident.degrade()
 
     incident.lose_key()
     incident.after_joining = fail
-    incident.assert_stopped(incident.repair(), "has failed meanwhile", bought=1)
-    incident.assert_repaired(incident.repair())
+    incident.assert_only_proof_is_missing()
 
 
-def test_without_a_password_a_dead_hsm_that_has_missed_no_key_is_replaced(incident):
+def test_without_a_password_a_dead_hsm_that_has_missed_no_key_shows_no_risk(incident):
     incident.machine.context = replace(incident.machine.context, user="", crypto_users=(), password=None)
     incident.die()
-    incident.assert_repaired(incident.repair())
+    incident.assert_only_proof_is_missing()
 
 
 def test_it_uses_an_hsm_that_was_added_beside_one_that_still_counts(incident):
@@ -919,7 +940,7 @@ def test_it_uses_an_hsm_that_was_added_outside_hsmctl_since_the_last_good_check(
     incident.cloud.add_hsm(incident.cluster.cluster_id, zone)
     incident.sleep(age)
     incident.run("sync check orders")
-    incident.assert_repaired(incident.repair())
+    incident.assert_only_proof_is_missing()
     assert not incident.cloud.purchases
 
 
@@ -953,7 +974,7 @@ def test_it_uses_an_hsm_that_was_added_in_another_az_days_ago(incident):
     incident.die()
     incident.run("hsm add orders --zone eu-central-1c --allow-degraded outage")
     incident.sleep(3 * DAY)
-    incident.assert_repaired(incident.repair())
+    incident.assert_only_proof_is_missing()
 
 
 def test_a_hold_for_the_key_of_another_hsm_keeps_a_dead_one(incident):
@@ -969,11 +990,11 @@ def test_a_hold_for_the_key_of_another_hsm_keeps_a_dead_one(incident):
 def test_an_hsm_that_was_added_for_an_earlier_failure_does_not_serve_twice(incident):
     incident.die()
     incident.run("hsm add orders --zone eu-central-1c --allow-degraded outage")
-    incident.assert_repaired(incident.repair())
+    incident.assert_only_proof_is_missing()
     incident.sleep(HOUR)
     incident.faulty = incident.others[0]
     incident.die()
-    incident.assert_repaired(incident.repair())
+    incident.assert_only_proof_is_missing()
 
 
 @pytest.mark.parametrize("is_needed", [False, True])
@@ -1049,7 +1070,7 @@ def test_if_all_hsms_are_dead_two_must_work_before_one_is_deleted(incident):
     for hsm_id in incident.others:
         incident.cluster.set_dead(hsm_id, is_dead=True)
     incident.die()
-    incident.assert_stopped(incident.repair(), "too few HSMs work", bought=1)
+    incident.assert_kept(incident.repair(ACCEPTED), "another failed HSM needs its replacement first", bought=1)
     assert incident.advice("status orders")[0].startswith(f"hsm replace {incident.others[0]} --repair")
 
 
@@ -1060,14 +1081,8 @@ def test_a_hold_that_is_set_during_the_last_check_stops_it():
 
     with incident_with("kmsuser", is_late=False) as incident:
         incident.lose_key()
-        incident.after_joining = lambda _: incident.cloud.timeline.later(MINUTE, hold)
-        incident.assert_stopped(incident.repair(), "is on hold", bought=1)
-
-
-def test_it_stops_if_the_counts_can_hide_more_than_was_confirmed(beside_kms):
-    beside_kms.lose_key()
-    beside_kms.cloud.timeline.later(MINUTE, lambda: beside_kms.cluster.keep_busy(600))
-    beside_kms.assert_stopped(beside_kms.repair("--wait-for-copy 30m"), "can now hide", bought=0)
+        incident.after_joining = lambda _: incident.cloud.timeline.later(0.5, hold)
+        incident.assert_stopped(incident.repair(ACCEPTED), "is on hold", bought=1)
 
 
 def test_a_hold_for_the_key_is_named_and_released(incident):

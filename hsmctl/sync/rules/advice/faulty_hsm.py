@@ -19,7 +19,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import Certainty, SyncFinding
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys, lacked_keys
 from hsmctl.sync.rules.removing.last_copy import CopyAtRisk
+from hsmctl.sync.rules.removing.proof import all_keys_listed_at
 from hsmctl.sync.rules.removing.surplus import open_surpluses
+
+WHILE_KEPT = "It is billed, and unless it answers, key checks stay incomplete and changes of users are refused"
+"""What it means that a failed HSM stays beside its replacement."""
 
 
 @dataclass(frozen=True)
@@ -43,7 +47,7 @@ class FaultyHsm:
     def risks(self) -> list[CopyAtRisk]:
         """What the preview of its repair would find at risk; if the counts cannot tell, what they once showed."""
         leaving = self.situation.leaving(self.hsm.hsm_id)
-        copies = leaving.for_repair(leaving.decision.copies_at_risk(self.situation.now))
+        copies = list(leaving.decision.copies_at_risk(self.situation.now))
         reported = open_surpluses(self.situation.problems).get(self.hsm.hsm_id)
         if reported and leaving.doubt and not copies:
             return [CopyAtRisk(self.hsm.hsm_id, reported.finding.says, is_unlisted=True)]
@@ -111,6 +115,27 @@ class FaultyHsm:
         """Whether a repair has just bought an HSM for this fault that does not serve, or this HSM is such a one."""
         present_ids = {hsm.hsm_id for hsm in self._hsms}
         return not self.replacements and any(order.replaces in present_ids for order in self.orders)
+
+    @cached_property
+    def kept_since(self) -> datetime | None:
+        """Since when another HSM works in the place of this failed one, if a repair could not delete it now."""
+        situation = self.situation
+        hsm_id = self.hsm.hsm_id
+        working_ids = {hsm.hsm_id for hsm in self.replacements if hsm.state is HsmState.ACTIVE}
+        if not self.has_failed or self.hsm.creation_failed or not working_ids:
+            return None
+        if situation.interrupted or (self.may_pass_hold and hsm_id not in situation.actions.kept_at):
+            return None  # the repair has work left
+        kept_at = situation.actions.kept_at.get(hsm_id)
+        if kept_at:
+            can_be_proved = all_keys_listed_at(situation.observations, hsm_id) > kept_at
+        else:
+            is_dead = any(situation.key_counts.values()) and not situation.leaving(hsm_id).is_counted
+            can_be_proved = situation.can_list_keys and not is_dead
+        if can_be_proved and not situation.unlisted_owners:
+            return None
+        ordered = (purchase.ended for purchase in situation.purchases if purchase.hsm_id in working_ids)
+        return min((*ordered, *(seen.first_seen for seen in situation.roster.hsms if seen.hsm_id in working_ids)))
 
     @property
     def may_pass_hold(self) -> bool:

@@ -82,6 +82,8 @@ _OUR_ADVICE = "AWS documents no such repair."
 _AWS_COPIES_KEYS = "AWS copies keys in the background."
 _REFUSAL_LASTS = timedelta(hours=1)
 """For how long a repair that AWS has refused is not advised again."""
+_KEPT_WITHOUT_STEP = timedelta(days=1)
+"""For how long the only advice for a kept HSM is to wait."""
 _AWS_IGNORES_HOLDS = "No hold stops AWS from replacing that HSM, so this is urgent."
 _REPLACEMENT_DID_NOT_HELP = "An HSM was added for this already, and that did not repair it."
 _LISTINGS_BY_HAND = {
@@ -406,14 +408,12 @@ class _MissingKeyAdvice:
         if obstacle and self._removal.unshown:
             can_listing_help = situation.reading_failure and situation.listable_owners
             return self._listing_steps() if can_listing_help else self._locating_steps()
-        if obstacle and situation.lists_all_but_kms and not self._do_counts_agree():
-            return self._steps_beside_key_store()
         if self._was_listing_refused() and not faulty.replacements:
             add = _add_hsm_step(
                 situation, (faulty.hsm.hsm_id,), "Keys cannot be listed until this key has more copies."
             )
             return self._after_wait(add, _support_step(situation))
-        if situation.barred_owners:  # a repair accepts only the keys of KMS by their number
+        if situation.barred_owners or KMS_USER in situation.unlisted_owners:  # no password gives proof
             return self._steps_with_overrides()
         return self._repair_steps(faulty)
 
@@ -441,16 +441,6 @@ class _MissingKeyAdvice:
         if self._situation.listable_owners:
             return self._listing_steps()
         return self._steps_with_overrides()
-
-    def _steps_beside_key_store(self) -> Steps:
-        """Return the steps while the counts do not rule out that the HSM has the last copy of a key of KMS."""
-        if not _doubt_of_counts(self._counted_hsms):  # it lacks keys of KMS too
-            return self._steps_with_overrides()
-        if self._purchases and self._situation.now < self._counted_at():
-            return _mark_due(
-                _check_later_step(self._counted_at(), self._situation, "The keys of KMS can then be counted.")
-            )
-        return self._listing_steps()
 
     def _steps_with_overrides(self) -> Steps:
         """Return AWS Support, or else to replace the HSM although its keys cannot be compared with the others'."""
@@ -528,9 +518,6 @@ class _MissingKeyAdvice:
         problems = self._situation.key_problems
         return any(problem.finding.subject not in problem.found_in.scope.subjects for problem in problems)
 
-    def _do_counts_agree(self) -> bool:
-        return all(hsm.is_counted and hsm.unlisted.agree for hsm in self._counted_hsms)
-
     def _has_bought_enough(self) -> bool:
         """Return whether an HSM was ordered for each original one that is faulty, failed or gone."""
         return len(self._purchases) >= max(1, len(self._original_ids - {hsm.hsm_id for hsm in self._remaining_hsms}))
@@ -605,7 +592,7 @@ def changing_cluster_steps(situation: Situation) -> Steps:
     """
     if waits := _waits_for_aws(situation):
         return waits
-    for hsm in situation.failed_hsms:
+    for hsm in sorted(situation.failed_hsms, key=lambda hsm: bool(FaultyHsm(hsm, situation).kept_since)):
         return tuple(step for step in failed_hsm_steps(hsm, situation) if not step.done)
     return ()
 
@@ -739,8 +726,10 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
         why = f"{hsm.hsm_id} may hold the last copy of a {kind}, so do not remove it. {_AWS_IGNORES_HOLDS}"
         support = _support_step(situation, why)
         return *_mark_due(add, check, support)[:2], replace(support, due=True)
-    if faulty.risks or (situation.unlisted_owners and noted.needs_listing):
+    if faulty.risks:
         return _mark_due(add, check, _listing_step(situation, leaving_ids))
+    if faulty.kept_since:
+        return _kept_hsm_steps(hsm, faulty.kept_since, situation)
     repair, release, last_check = _repair_steps(faulty, waiting_advice(hsm, situation))
     if situation.actions.refused_at and situation.now - situation.actions.refused_at <= _REFUSAL_LASTS:
         status = Command("status", cluster=situation.cluster.cluster_id)
@@ -749,6 +738,17 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     if faulty.replacements and situation.hold and not faulty.may_pass_hold:
         return _mark_due(release, repair, last_check)
     return _mark_due(repair, *([release] if situation.hold else []), last_check)
+
+
+def _kept_hsm_steps(kept: Hsm, since: datetime, situation: Situation) -> Steps:
+    """Return the wait for a failed HSM whose replacement works; after a day, AWS Support or the override."""
+    if situation.now - since <= _KEPT_WITHOUT_STEP:
+        title = f"Wait until {kept.hsm_id} is back or AWS has replaced it"
+        return (NextStep(StepAction.WAIT, title, "It may have a key that no other HSM has.", due=True),)
+    support = _support_step(situation, f"AWS has not replaced {kept.hsm_id} for more than a day.")
+    says = "Any key that only it has is lost with it."
+    deletion = situation.repair_command(kept.hsm_id, accepts_loss=True)
+    return replace(support, due=True), AlternativeStep(StepAction.REPLACE, "Or delete it", says, deletion, due=True)
 
 
 def waiting_advice(failed: Hsm, situation: Situation) -> str:
@@ -765,8 +765,15 @@ def waiting_advice(failed: Hsm, situation: Situation) -> str:
 
 def left_over_step(left_over: LeftOver, situation: Situation) -> NextStep:
     """Return the step that deletes a needless HSM. Unlike a removal, a repair waits and passes its hold."""
-    if not left_over.is_of_repair:
-        options = {"--update-clients": situation.has_client_hosts}
+    leaves_one = len(existing_hsms(situation.cluster)) == 2
+    if left_over.is_faulty_hsm_back:  # without proof, it may have a key that equal counts hide
+        is_removal = not situation.lists_every_owner
+    else:
+        is_removal = left_over.faulty_id in situation.actions.kept_at and not (situation.hold or leaves_one)
+    if is_removal or not left_over.is_of_repair:
+        options: dict[str, OptionValue] = {"--update-clients": situation.has_client_hosts}
+        if is_removal and leaves_one:
+            options["--allow-outage"] = "it had one HSM before the repair"
         remove = Command("hsm remove", left_over.hsm.hsm_id, cluster=situation.cluster.cluster_id, options=options)
         says = "To keep it instead, raise min_hsms."
         if situation.hold:

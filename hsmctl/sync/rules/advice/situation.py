@@ -23,9 +23,11 @@ from typing import Any
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.command import Command
+from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.settings.hints import ClusterSection
-from hsmctl.change.rules.operation import Operation, StepRecord
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER
+from hsmctl.change.rules.operation import Operation, OperationState, StepRecord
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.change.storage import HOLD_SET, Hold
@@ -53,6 +55,15 @@ EVIDENCE_SAVED = "evidence_saved"
 """The detail of an observation that has the path of a file for AWS Support."""
 READING_FAILED = "reading_failed"
 """The detail of an observation that says why the HSMs could not be read one by one."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class KeptHsm(Inputs):
+    """An input of the last step of a repair that keeps its failed HSM."""
+
+    kept: str | None = None
+    why_kept: str | None = None
+    kept_advice: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,6 +111,8 @@ class EarlierActions:
     """When the last hold was set, even if it has been released since."""
     deleted_ids: frozenset[str] = frozenset()
     """The HSMs that recent operations have deleted, or may have."""
+    kept_at: Mapping[str, datetime] = field(default_factory=dict)
+    """For each faulty HSM that a repair has not deleted, when the last one ended."""
     refused_at: datetime | None = None
     """When AWS last refused a repair in such a way that only waiting is left."""
     returned_at: datetime | None = None
@@ -112,8 +125,11 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
     holds = {record.get("cluster", ""): record for record in records if record["kind"] == HOLD_SET}
     purchases: dict[str, list[Purchase]] = {}
     refusal_times = {}
+    kept_at = {}
     for operation in operations:
         repaired = repaired_hsm(operation.plan)
+        if (kept_id := _kept_id(operation)) and operation.updated_at:
+            kept_at[kept_id] = operation.updated_at
         for record in operation.steps:
             if record.error.startswith(CHANGES_REFUSED):
                 refusal_times[operation.target] = operation.updated_at
@@ -142,12 +158,23 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
             is_hold_for_keys=bool(holds.get(cluster_id, {}).get("for_keys")),
             held_at=_time_of(holds.get(cluster_id, {})),
             deleted_ids=deleted_ids,
+            kept_at=kept_at,
             refused_at=refusal_times.get(cluster_id),
             returned_at=return_from_parking(cluster_id, operations),
             operations=operations,
         )
         for cluster_id in {*holds, *(operation.target for operation in operations)}
     }
+
+
+def _kept_id(operation: Operation) -> str | None:
+    """Return the faulty HSM of a repair that has ended without its deletion."""
+    if operation.state is not OperationState.FINISHED or not operation.steps:
+        return None
+    if repaired := repaired_hsm(operation.plan):
+        next_actions = [record.step.action for record in operation.left[:1]]
+        return repaired.hsm if next_actions == [ClusterAction.DELETE_HSM] else None
+    return KeptHsm.of(operation.plan.steps[-1].inputs).kept
 
 
 def _with_purpose(addition: Purchase, record: StepRecord, plan: Plan) -> Purchase:
@@ -301,9 +328,11 @@ class Situation:
             return set()
         return active_ids - counted_ids - self.roster.joined_since(self.now - FIRST_METRICS)
 
-    def repair_command(self, hsm_id: str) -> Command:
-        """Return the command that replaces a faulty HSM."""
-        options = {"--repair": True, "--update-clients": self.has_client_hosts}
+    def repair_command(self, hsm_id: str, *, accepts_loss: bool = False) -> Command:
+        """Return the command that replaces a faulty HSM. The reason for accepting a loss is left to the operator."""
+        options: dict[str, OptionValue] = {"--repair": True, "--update-clients": self.has_client_hosts}
+        if accepts_loss:
+            options[LAST_COPY_WAIVER] = Blank("REASON")
         return Command("hsm replace", hsm_id, cluster=self.cluster.cluster_id, options=options)
 
     @property
@@ -335,6 +364,11 @@ class Situation:
         """Return the unlisted owners as whom a person can log in with a password."""
         excluded_owners = {KMS_USER, *self.barred_owners}
         return [owner for owner in self.unlisted_owners if owner not in excluded_owners]
+
+    @property
+    def lists_every_owner(self) -> bool:
+        """Whether a recent check has listed the keys of every crypto user, so that a deletion can expect proof."""
+        return self.can_list_keys and last_unlisted_owners(self.observations, self.now) == ()
 
     @property
     def lists_all_but_kms(self) -> bool:
@@ -390,10 +424,6 @@ class Situation:
     def were_checked(self, hsms: Sequence[Hsm]) -> bool:
         """Return whether a recent sync check has covered all of these HSMs."""
         return bool(self._checks_of({hsm.hsm_id for hsm in hsms}))
-
-    def were_keys_checked(self, hsm_ids: set[str]) -> bool:
-        """Return whether a recent sync check of all these HSMs has listed keys."""
-        return any(check.has_checked_keys for check in self._checks_of(hsm_ids))
 
     def in_sync_at(self, *hsm_ids: str) -> datetime:
         """Return when a check of the keys and users last passed with all these HSMs; NEVER if none is stored."""

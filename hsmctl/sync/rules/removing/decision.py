@@ -7,12 +7,13 @@
     it is silent, and an open problem hides a last copy            at risk
     its counts cannot be compared                                  a doubt
 
-An HSM is *silent* if it has failed and the client host does not reach it.
+If nothing is at risk, `proof.py` decides whether that is enough. An HSM is *silent* if it has failed and the client
+host does not reach it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
@@ -23,7 +24,7 @@ from hsmctl.base.text_format import instant, pluralize, printable
 from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED
 from hsmctl.cluster.rules.safety_checks import counted_before, newest_ready
 from hsmctl.cluster.rules.staying import HsmLife, staying_hsms
-from hsmctl.host.rules.user import KMS_USER, UserDefect
+from hsmctl.host.rules.user import UserDefect
 from hsmctl.state.rules.observation import NEVER, Observation, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.checking.required_keys import last_in_sync
@@ -47,8 +48,8 @@ class RemovalCounts:
     earlier_free_users: Samples = field(default_factory=dict)
     are_merged: bool = False
     """Whether its last counts are known only for a longer period, in which some count changed."""
-    replacements: Mapping[str, datetime] = field(default_factory=dict)
-    """As for `CountsOverTime.has_stand_in`."""
+    replacement_ids: frozenset[str] = frozenset()
+    """The HSMs that were added for a failure."""
     deletions: MissedDeletions = field(default_factory=MissedDeletions)
     error: str = ""
 
@@ -210,10 +211,6 @@ class LeavingHsm:
             return 0
         return max(0, self.unlisted.surplus - self.totals.surplus)
 
-    def for_repair(self, copies: Iterable[CopyAtRisk]) -> list[CopyAtRisk]:
-        """Return those of the copies that stop even a repair, whose plan can rely on equal numbers of KMS's keys."""
-        return [copy for copy in copies if not (copy.has_missed_key and self.has_equal_kms_counts)]
-
     @cached_property
     def extra_keys(self) -> int:
         """How many more keys it has, or has had, than every HSM that stays."""
@@ -252,14 +249,6 @@ class LeavingHsm:
         findings = (problem.finding for problem in decision.problems if problem.finding.is_partial)
         return any(finding.key and not finding.is_new and same_keys.same_as(finding.key) for finding in findings)
 
-    @cached_property
-    def has_equal_kms_counts(self) -> bool:
-        """Whether it lacks a listed key, only the keys of KMS are unlisted, and it has as many of these as the rest."""
-        decision = self.decision
-        was_read = self.is_silent or decision.evidence.keys is None or not decision.obstacle
-        only_kms_is_unlisted = decision.owners_unlisted_now == (KMS_USER,)
-        return only_kms_is_unlisted and bool(self._lacked_keys) and was_read and self.unlisted.agree
-
     @property
     def has_equal_counts(self) -> bool:
         """Whether it has as many keys and users as the others, as far as their counts can show."""
@@ -287,8 +276,7 @@ class LeavingHsm:
             return self.totals.doubt if self.is_counted else NO_RECENT_COUNTS
         if self.counts.are_merged:
             return f"CloudWatch has merged the old counts, and they changed around the failure of {self.hsm_id}"
-        lacks_stand_in = self._keys.was_counted_alone and not self._keys.has_stand_in(self.counts.replacements)
-        if not self.is_silent or lacks_stand_in:
+        if not self.is_silent or self._keys.was_counted_alone:
             return self.totals.doubt
         return ""
 
@@ -314,12 +302,6 @@ class LeavingHsm:
             return False
         return self._is_degraded or self.decision.now - self._keys.last_at <= FRESH
 
-    @property
-    def awaits_first_counts(self) -> bool:
-        """Whether the HSMs that stay are all too new to be compared with it."""
-        staying_ids = self.decision.staying_ids
-        return self._keys.was_counted_alone and bool(staying_ids) and not any(map(self.counts.keys.get, staying_ids))
-
     @cached_property
     def in_sync_at(self) -> datetime:
         """When a check of its keys and users last passed."""
@@ -342,15 +324,13 @@ class LeavingHsm:
 
     def last_counts(self) -> LastCounts:
         """Return what to remember of a silent HSM."""
-        cannot_compare = bool(self.doubt) and not self.awaits_first_counts
         return LastCounts(
             own_keys=self._keys.last_value,
             extra_keys=self.extra_keys,
             extra_users=self.extra_users,
             deleted_keys=self._keys.deletions_counted_by(self.decision.now),
             deleted_users=self._users.deletions_counted_by(self.decision.now),
-            is_at_risk=any(self._hidden_copies()) or cannot_compare,
-            needs_listing=self.totals.is_behind and not self.has_equal_kms_counts,
+            is_at_risk=any(self._hidden_copies()),
         )
 
     def backup_sentence(self, backups: Sequence[Backup]) -> str:
@@ -376,7 +356,7 @@ class LeavingHsm:
         """
         if not self.unlisted.is_ahead or self._are_all_keys_listed:
             return False
-        older_ids = self.decision.staying_ids - self.counts.replacements.keys()
+        older_ids = self.decision.staying_ids - self.counts.replacement_ids
         if not older_ids or older_ids == self.decision.staying_ids:
             return True
         return not self._compare(replace(self._keys.undeleted, staying_ids=older_ids), self.decision.problems).agree

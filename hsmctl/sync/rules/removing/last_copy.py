@@ -52,6 +52,8 @@ class CopyAtRisk:
     """How many of these it has only if it still lacks the keys that it lacked at an earlier check."""
     has_missed_key: bool = False
     """Whether the only sign of the risk is that this HSM was out of step."""
+    is_unproven: bool = False
+    """Whether nothing shows a last copy, but the HSM is in doubt and nothing rules one out."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,9 +80,13 @@ class RemovalRisks:
     password_command: str = ""
     """The command that says where the passwords of `owners_to_list` are."""
     asks_for_passwords: bool = False
-    """Whether a leaving HSM has missed a key, so that a plan at a terminal asks the owners that were skipped."""
+    """Whether a leaving HSM is in doubt, so that a plan at a terminal asks the owners that were skipped."""
     is_only_hsm: bool = False
     """Whether a parking has only this HSM left, and it shows no sign of life."""
+    has_failed_hsm: bool = False
+    """Whether an HSM to be removed has failed, so that AWS will replace it."""
+    repair: str = ""
+    """The command that restores the service without deleting that HSM, if this is no repair."""
 
     @property
     def is_incomplete(self) -> bool:
@@ -102,6 +108,8 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
     left out.
     """
     names = tuple(sorted(set(map(_stored_name, risks.copies))))
+    # Beside a risk that was found, a lack of proof goes without saying.
+    risks = replace(risks, copies=tuple(copy for copy in risks.copies if not copy.is_unproven) or risks.copies)
     kinds = sorted({"user" if copy.is_user else "key" for copy in risks.copies}) or ["key"]
     base = Precondition(
         key=SafetyCheck.LAST_COPY,
@@ -203,6 +211,21 @@ def _ways_to_list(risks: RemovalRisks) -> Iterator[str]:
         yield "let hsmctl list those keys: " + risks.password_command
 
 
+def _ways_to_proof(cluster_id: str, risks: RemovalRisks, listing: str) -> Iterator[str]:
+    if listing:
+        yield listing
+    if risks.is_only_hsm:
+        yield "let a client host or CloudWatch show that it works: " + Command("status", cluster=cluster_id)
+    elif risks.has_failed_hsm:
+        keep = "keep the HSM until it is back or AWS has replaced it"
+        yield keep + ", and to add an HSM meanwhile, run " + risks.repair if risks.repair else keep
+    elif risks.failure:
+        yield "fix what " + Command("sync check", cluster=cluster_id) + " reports"
+    elif not listing:
+        yield "keep the HSM"
+    yield waive(LAST_COPY_WAIVER) + " if you accept the loss of any key that only it has"
+
+
 def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     """Yield the alternatives that a refusal offers, the safest first and the waiver last.
 
@@ -216,6 +239,9 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
         elif risks.obstacle:
             yield "let hsmctl read each HSM (" + risks.obstacle + ")"
         yield "keep the HSM, and " + support
+        return
+    if all(copy.is_unproven for copy in risks.copies):
+        yield from _ways_to_proof(cluster_id, risks, listing)
         return
     users = [copy.name for copy in risks.copies if copy.is_user and copy.name]
     repairs = ["run " + Command("user repair", user, cluster=cluster_id) for user in users[:_MOST_NAMED]]

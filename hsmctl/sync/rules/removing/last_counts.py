@@ -1,8 +1,8 @@
 """Reads a surplus out of the history of a failed HSM's counts, and stores it.
 
 Nothing proves what a silent HSM holds: audit logs do not show the copies that AWS makes, and nobody can choose the HSM
-of a backup. These rules find a surplus that the counts have shown at some time. What they miss is a documented limit,
-and gets no further rule.
+of a backup. So it is never deleted without an override. These rules find a surplus that the counts have shown at some
+time, because AWS may replace the HSM, and the operator must then learn of the loss.
 
 The result is stored because a check reads only recent counts, and because the HSMs that showed a surplus can be gone by
 the next removal, or have made up for it with new keys.
@@ -10,15 +10,15 @@ the next removal, or have made up for it with new keys.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from itertools import pairwise, product
 
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.conveniences import ORDINARY
-from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED
-from hsmctl.state.rules.observation import NEVER, RECENT, Observation, Scope
+from hsmctl.cluster.rules.count_gaps import FRESH
+from hsmctl.state.rules.observation import NEVER, Observation, Scope
 from hsmctl.state.rules.open_problems import LAST_COUNTS, OpenProblem
 from hsmctl.sync.rules.removing.unlisted_counts import UnlistedCounts, compare_unlisted
 
@@ -122,19 +122,6 @@ class CountsOverTime:
                 periods.add((start, end.at))
         return max((min(map(self._lead_before, period)) for period in periods), default=0)
 
-    def has_stand_in(self, replacements: Mapping[str, datetime]) -> bool:
-        """Return whether the counts begin with a replacement's first. In later ones, new keys can hide a surplus.
-
-        Args:
-            replacements: When each HSM that was added for a failure had joined; NEVER if that is unknown.
-        """
-        first_times = {hsm_id: self.samples[hsm_id][0].at for hsm_id in self.staying_ids if self.samples.get(hsm_id)}
-        for hsm_id in first_times.keys() & replacements.keys():
-            deadline = max(self.last_at + RECENT, replacements[hsm_id] + 2 * SETTLED)
-            if first_times[hsm_id] <= min(deadline, min(first_times.values()) + SETTLED):
-                return True
-        return False
-
     def _put_back(self, samples: Samples) -> Samples:
         """Add each deletion to the others' counts, from their drop on, or else from when they must have shown it."""
         raised = dict(samples)
@@ -183,9 +170,7 @@ class LastCounts:
     """How many further keys it had counted, which known deletions explained."""
     deleted_users: int = 0
     is_at_risk: bool = False
-    """Whether they keep the HSM, whichever keys are listed."""
-    needs_listing: bool = False
-    """Whether they keep it while some keys are unlisted."""
+    """Whether a key or user that it lacked hides a surplus."""
 
     def observation(self, hsm_id: str, now: datetime) -> Observation:
         """Return the form in which it is stored."""

@@ -86,7 +86,7 @@ def surplus_observation(hsms: Iterable[LeavingHsm], now: datetime) -> Observatio
     sightings = {}
     for hsm in hsms:
         stored = open_surpluses(hsm.decision.problems).get(hsm.hsm_id)
-        copies = [] if hsm.has_equal_counts and not hsm.has_failed else hsm.for_repair(hsm.copies_at_risk())
+        copies = [] if hsm.has_equal_counts and not hsm.has_failed else list(hsm.copies_at_risk())
         if unnamed_copies := [copy for copy in copies if not _has_own_problem(copy, hsm)]:
             finding = _finding(hsm, unnamed_copies, stored)
             if stored is None or stored.finding.details != finding.details:

@@ -29,17 +29,10 @@ class UnlistedCounts:
     """Whether it has more than one of them."""
     doubt: str = ""
     """Why the numbers do not rule a surplus out; empty if they do."""
-    smallest: int = 1
-    """The smallest surplus that the counts would show."""
     is_behind: bool = False
     """Whether it has fewer than one of them. The keys that it has missed can then hide an extra one."""
     may_settle: bool = False
     """Whether the counts are so busy, or so few, that later ones can give another answer."""
-
-    @property
-    def hidden_keys(self) -> int:
-        """The largest surplus that the counts of a busy cluster would not show."""
-        return self.smallest - 1
 
     @property
     def agree(self) -> bool:
@@ -90,7 +83,6 @@ def compare_unlisted(
         surplus=min(lead.size for lead in leads),
         is_ahead=shown_lead > 0,
         doubt=f"another HSM counts fewer keys than {leaving_id}" if shown_lead or may_lead else "",
-        smallest=smallest,
         is_behind=any(lag.size for lag in lags) or may_lag,
         may_settle=smallest > 1 or may_lead or may_lag,
     )
