@@ -25,6 +25,7 @@ from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.recovery.rules.client_loss import ClientFacts, ClientPlace
 from hsmctl.recovery.rules.what_if import KeyFacts, LossFacts
 from hsmctl.recovery.timed_reads import TimedReads
+from hsmctl.sync.checking.check_sources import is_only_counted
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.replicas.replica_check import ReplicaChecks
@@ -46,8 +47,8 @@ class WhatIfs(Service):
 
         Args:
             via: How to learn which HSMs have which keys. `control` uses only AWS's key counts. `login` demands that a
-                crypto user lists the keys, and counts are then not accepted instead. None uses the best that is
-                available.
+                crypto user lists the keys, and counts are then not accepted instead. None demands that too,
+                unless the setting `count_only` accepts counts.
         """
         if via != "control":
             self.use(KeyListings).ask_passwords(cluster.cluster_id)
@@ -64,7 +65,7 @@ class WhatIfs(Service):
             backups=wait_for_backups(),
             key_stores=wait_for_stores(),
             clients=clients,
-            needs_key_list=via == "login",
+            needs_key_list=via == "login" or (via is None and not is_only_counted(self.connection.context_of(cluster))),
         )
 
     def _read_unhealthy_hsms(self, cluster: Cluster) -> frozenset[str]:
@@ -113,7 +114,7 @@ class WhatIfs(Service):
         then returned, provided that the user can log in and sees as many keys as each HSM reports in `total`.
 
         Otherwise the result is the evidence of a sync check. It has AWS's key counts (the level CONTROL) and, unless
-        `via` is `control`, a client host's listing if the context names a crypto user or a place for passwords.
+        `via` is `control`, a client host's listing if the context has a host, a crypto user or a place for passwords.
         """
         connection = self.connection
         deadline = self.clock.monotonic() + seconds
@@ -125,7 +126,8 @@ class WhatIfs(Service):
             if all((inventory.total or 0) <= len(inventory.keys) for inventory in inventories):
                 return readings
         levels = {EvidenceLevel.CONTROL}
-        if via != "control" and (connection.logins.named_users(cluster.cluster_id) or context.passwords):
+        may_list = connection.host_names(cluster) or connection.logins.named_users(cluster.cluster_id)
+        if via != "control" and (may_list or context.passwords):
             levels = set(EvidenceLevel)
         return self.use(EvidenceChecks).check(cluster, frozenset(levels), None, deadline).evidence
 

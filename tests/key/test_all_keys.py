@@ -93,14 +93,15 @@ def test_the_audit_of_synchronization_accepts_the_users_that_a_scheduled_check_d
     assert hsmctl(world, *words, context=replace(context, count_only_users=("payments",))).code == ExitCode.OK
 
 
-def test_what_if_needs_every_user_only_if_a_login_was_asked_for(world, tmp_path):
+def test_what_if_needs_every_user_unless_only_counts_were_asked_for(world, tmp_path):
     def keys_finding(line):
         (loss,) = run(world, tmp_path, f"cluster what-if --zone a -o json {line}", "billing").document["data"]
         return next(finding for finding in loss["findings"] if finding["topic"] == "keys")
 
-    assert keys_finding("")["level"] == "ok"
+    assert keys_finding("")["level"] == "unknown"
     assert "of payments was compared by count" in keys_finding("")["says"]
     assert keys_finding("--via login")["level"] == "unknown"
+    assert keys_finding("--via control")["level"] == "ok"
 
 
 def test_without_a_client_host_the_other_users_are_unknown(world, tmp_path):

@@ -60,14 +60,14 @@ def test_full_coverage_of_too_few_hsms_proves_nothing():
     assert levels(world, "keys", "--via", "login") == ["unknown"] * 3
 
 
-@pytest.mark.parametrize(("words", "level"), [(("--via", "login"), "unknown"), ((), "ok")])
-def test_a_host_that_does_not_serve_the_cluster_is_named(words, level):
+@pytest.mark.parametrize("words", [("--via", "login"), ()])
+def test_a_host_that_does_not_serve_the_cluster_is_named(words):
     world = World()
     world.consoles.cluster.addresses = ("127.17.1.10",)
     context = replace(world.hsmctl().context, kind=ContextKind.AWS, endpoint_url=None)
     ran = hsmctl(world, "cluster", "what-if", "--zone", "a", "-o", "json", *words, context=context)
     (keys,) = (finding for finding in ran.document["data"][0]["findings"] if finding["topic"] == "keys")
-    assert keys["level"] == level
+    assert keys["level"] == "unknown"
     assert "app1 is configured for 127.17.1.10" in keys["says"]
 
 

@@ -127,3 +127,13 @@ def test_only_its_own_user_can_miss_a_key():
 
 def test_a_key_is_forgotten_after_90_days():
     assert with_listing(with_listing([], LISTED, NOW), ClusterKeyListing(), NOW + timedelta(days=91)) == []
+
+
+def test_several_deleted_keys_do_not_stand_under_the_one_label_that_is_known(tmp_path):
+    world = World()
+    logs = SearchedLogs(world)
+    for handle in (6, 7, 8):
+        logs.write(TOMBSTONE, 0, handle=handle)
+    world.hsmctl(folder=tmp_path).use(KeyLabelCache).remember(CLUSTER, LISTED)
+    printed = hsmctl(world, "timeline", folder=tmp_path).out
+    assert "3 × token key deleted: db-kek, and 2 without a known label" in printed

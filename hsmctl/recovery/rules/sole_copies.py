@@ -67,7 +67,7 @@ def judge_keys_by_evidence(
 
     Args:
         evidence: What a sync check has read: CloudWatch's counts and, if a crypto user logged in, the listed keys.
-        needs_list: Whether the operator asked for a key listing. Equal counts are then enough only for the users whose
+        needs_list: Whether a key listing is required. Equal counts are then enough only for the users whose
             keys need not be listed.
     """
     counts = {name: count for name, count in evidence.counts.get(KEY_METRIC, {}).items() if name in lost | remaining}
@@ -92,7 +92,7 @@ def _judge_without_differences(
     """Return the finding when no difference was seen: OK if the evidence is sufficient, else unknown.
 
     A listing decides if there is one (`key_scope`) and the client host was connected to all these HSMs. Otherwise equal
-    counts from every HSM are sufficient, unless the operator asked for a listing and the host or the login failed.
+    counts from every HSM are sufficient only if no listing is required, or no crypto user's keys are.
 
     Args:
         hsm_count: The number of lost and remaining HSMs together.
@@ -102,8 +102,12 @@ def _judge_without_differences(
     if scope and (evidence.connected or 0) >= hsm_count:
         return _judge_listed_keys(scope, are_others_counted=counted_hsms == hsm_count, needs_list=needs_list)
     failure = evidence.failures.get(EvidenceLevel.HOST) or evidence.failures.get(EvidenceLevel.LOGIN)
-    if failure and needs_list:
+    if failure and needs_list and not evidence.needs_no_login:
         return RecoveryFinding(TOPIC, UNKNOWN, f"not read: {failure}", _SYNC_CHECK_COMMAND)
+    if needs_list and not evidence.needs_no_login:
+        return RecoveryFinding(
+            TOPIC, UNKNOWN, "not checked: the keys were not listed on every HSM", _SYNC_CHECK_COMMAND
+        )
     if counted_hsms == hsm_count:
         says = "every HSM holds the same number of keys (only counts were compared)"
         if failure:

@@ -54,7 +54,7 @@ class LossFacts:
     key_stores: Outcome[tuple[KeyStore, ...]]
     clients: tuple[ClientFacts, ...]
     needs_key_list: bool = False
-    """Whether the operator asked for a login, so that key counts alone do not pass."""
+    """False if the operator has accepted that the keys are only counted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

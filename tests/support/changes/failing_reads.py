@@ -135,7 +135,7 @@ class _Watched:
         if not callable(value) or attribute in _LOCAL:
             return value
         if attribute in _FACTORIES:
-            return lambda *values: _Watched(value(*values), self._requests, name)
+            return lambda *values, **named: _Watched(value(*values, **named), self._requests, name)
         if attribute in _CLIENT_FACTORIES:
             return lambda service, *more: _Watched(value(service, *more), self._requests, service, is_client=True)
         if attribute in _SESSIONS:

@@ -1,0 +1,207 @@
+"""Every check of the command tree is run where it can see nothing, and none passes for what it has not seen.
+
+A new check is tried without a change here. If it may pass although it is blind in one way, a table below must say why.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from tempfile import mkdtemp
+
+import pytest
+from support.changes.failing_reads import Failure, Requests
+from support.command_run import Ran
+from support.healthy.checks import IN_THE_TREE, state_intent
+from support.healthy.shaped_world import ShapedWorld
+from support.healthy.shapes import SHAPES, Shape
+from support.net.probing_host import ProbingHost
+
+from hsmctl.aws.key_store_listing import AwsKeyStores
+from hsmctl.base.errors import Denied, ExitCode, UsageError
+from hsmctl.host.rules.probe import ProbeAnswer
+from hsmctl.posture.rules.judge import EVERY_RULE
+
+pytestmark = pytest.mark.extended
+
+OF_AWS = {"backup check", "cluster capacity", "cluster init status", "net exposure"}
+"""They are only about what AWS reports."""
+OF_PATHS = {"net explain", "net links", "net probe"}
+SAYS_IT_COUNTS = {"status"}
+"""It never lists keys or asks a host, and says so."""
+NEEDS_NO_KEYS = {*OF_AWS, *OF_PATHS, *SAYS_IT_COUNTS, "client check"}
+MAY_PASS = {
+    "no password": NEEDS_NO_KEYS,
+    "no host": {*OF_AWS, *SAYS_IT_COUNTS},
+    "a user without keys": {*NEEDS_NO_KEYS, "posture diff"},
+}
+NOT_RUN = {"posture verify": "it reads only files; tests/posture/test_report.py gives it an unknown key"}
+CHECKS = [check for check in IN_THE_TREE if check not in NOT_RUN]
+
+
+def network(*kinds: str) -> set[str]:
+    return {f"AwsNetwork.read {kind}" for kind in kinds}
+
+
+COUNTS = "AwsMetrics.samples_across"
+"""Needless if every crypto user has listed its keys."""
+POLICIES = {"consoles.open.anchors", "consoles.open.quorum", "consoles.open.login.enforcement"}
+BEYOND_THE_GROUP = network("Vpcs", "Subnets", "RouteTables", "ClientVpnEndpoints")
+"""They only tell which way a source takes that the security group admits."""
+NEEDLESS_READS = {
+    "client check": {"clients.python"},
+    "cluster what-if": {COUNTS, *POLICIES, *network("Vpcs"), "aws.plane.backups"},
+    "key lint": {COUNTS},
+    "net explain": network("Vpcs"),
+    "net exposure": BEYOND_THE_GROUP | network("NetworkAcls"),
+    "net links": network("Vpcs", "NetworkAcls", "SecurityGroups"),
+    "net probe": network("Vpcs", "Subnets", "RouteTables", "NetworkAcls", "SecurityGroups", "NetworkInterfaces"),
+    "posture diff": {COUNTS, *BEYOND_THE_GROUP},
+    "status": network("Vpcs"),
+}
+"""The reads without which a check has still seen all that its verdict is about, if the client is in the HSMs' VPC."""
+KEY_RULES = {rule for rule in EVERY_RULE if rule.startswith("KY-")}
+USER_RULES = {rule for rule in EVERY_RULE if rule.startswith("US-")}
+OF_THE_DESCRIPTION = {"AV-02", "AV-07", "AV-08", "AV-10", "BK-02", "CR-01", "CR-02", "CR-03", "CR-04"}
+"""The rules that need only the cluster's description, or files of this machine."""
+
+
+class Denials(Requests):
+    """Denies every read of some kinds, and notes the kinds that are asked for."""
+
+    def __init__(self, denies: Callable[[str], bool]) -> None:
+        super().__init__(failure=Failure.REFUSED)
+        self._denies = denies
+        self.kinds: set[str] = set()
+
+    def send(self, name: str, target: str, *, is_write: bool, by_botocore: bool = False) -> None:
+        kind = f"{name} {target.split()[0]}" if name.startswith("AwsNetwork") else name
+        self.kinds.add(kind)
+        if self._denies(kind):
+            raise self._error(name, by_botocore=by_botocore)
+
+
+class OnlyProbes(ProbingHost):
+    """A client host that reaches every HSM, and lets nobody look at its servers."""
+
+    answer = ProbeAnswer.OPEN
+
+    def shared(self, name: str, *_: object, **__: object) -> None:
+        raise Denied(name, "the login was refused")
+
+
+class BlindWorld(ShapedWorld):
+    """Nobody types a password here, and the token counts the keys of all users."""
+
+    def __init__(self, shape: Shape, folder: Path, denies: Callable[[str], bool] = lambda _: False) -> None:
+        self.denials = Denials(denies)
+        super().__init__(shape, Path(mkdtemp(dir=folder)))
+        self.prober = OnlyProbes()
+        self.tokens.hidden = len(self.contents.keys) - len(self.tokens.held[self.cluster.cluster_id])
+
+    def hsmctl(self, context=None, **more):
+        def ask(prompt):
+            raise UsageError(prompt, "there is no terminal")
+
+        return super().hsmctl(context, **more, ask=ask)
+
+    def stand_in(self, connection) -> None:
+        super().stand_in(connection)
+        connection.outside[AwsKeyStores] = connection.key_stores
+        self.denials.watch(connection)
+        connection.key_stores = connection.outside.pop(AwsKeyStores)
+
+    def check(self, check: str, *options: str) -> Ran:
+        if check == "posture diff":
+            self.run("posture", "snapshot", "--baseline")
+        ran = self.run(*check.split(), *options)
+        assert "bug in hsmctl" not in ran.err, ran.err
+        return ran
+
+    def rules(self, outcome: str) -> set[str]:
+        rows = self.check("posture check", "-o", "json").document["data"]["rules"]
+        return {row["rule"] for row in rows if row["outcome"] == outcome}
+
+
+def blind_world(blindness: str, folder: Path) -> BlindWorld:
+    if blindness == "no host":
+        return BlindWorld(SHAPES["no-host"], folder)
+    if blindness == "a user without keys":
+        return BlindWorld(Shape(has_keys=False, has_other_team=True), folder)
+    world = BlindWorld(SHAPES["plain"], folder)
+    world.config.write_text(re.sub(r"password = .*\n", "", world.config.read_text()))
+    return world
+
+
+def test_the_exceptions_are_checks_of_the_command_tree() -> None:
+    assert {*NOT_RUN, *NEEDLESS_READS}.union(*MAY_PASS.values()) <= {*IN_THE_TREE}
+
+
+@pytest.mark.parametrize("blindness", MAY_PASS)
+def test_only_a_check_that_is_about_something_else_passes(blindness: str, tmp_path: Path) -> None:
+    passing = {check for check in CHECKS if blind_world(blindness, tmp_path).check(check).code == ExitCode.OK}
+    assert passing == MAY_PASS[blindness]
+
+
+@pytest.mark.parametrize("check", CHECKS)
+def test_no_check_passes_while_a_read_that_it_needs_is_denied(check: str, tmp_path: Path) -> None:
+    assert BlindWorld(SHAPES["plain"], tmp_path, lambda _: True).check(check).code != ExitCode.OK
+    world = BlindWorld(SHAPES["plain"], tmp_path)
+    if world.check(check).code != ExitCode.OK:
+        return
+    worlds = {kind: BlindWorld(SHAPES["plain"], tmp_path, kind.__eq__) for kind in world.denials.kinds}
+    passing = {kind for kind, blind in worlds.items() if blind.check(check).code == ExitCode.OK}
+    assert passing == NEEDLESS_READS.get(check, set())
+
+
+@pytest.mark.parametrize(
+    ("blindness", "unseen"),
+    [
+        ("no password", {"AV-03", *KEY_RULES}),
+        ("no host", {"AV-03", "AV-09", "CR-05", *KEY_RULES, *USER_RULES}),
+        ("a user without keys", {"AV-03", *KEY_RULES}),
+    ],
+)
+def test_the_audit_calls_the_rules_unknown_whose_subject_it_cannot_see(blindness, unseen, tmp_path: Path) -> None:
+    assert blind_world(blindness, tmp_path).rules("unknown") >= unseen
+
+
+def test_an_audit_that_may_only_describe_the_cluster_passes_no_other_rule(tmp_path: Path) -> None:
+    world = BlindWorld(SHAPES["plain"], tmp_path, lambda kind: not kind.endswith((".clusters", ".caller")))
+    assert world.rules("kept") == OF_THE_DESCRIPTION
+
+
+@pytest.mark.parametrize("has_own_user", [True, False])
+def test_rules_about_keys_that_the_operator_has_left_out_are_not_checked(has_own_user, tmp_path: Path) -> None:
+    world = BlindWorld(Shape(has_keys=False, has_other_team=True, has_own_user=has_own_user), tmp_path)
+    assert world.run("config", "set", "count_only_users", "payments").code == ExitCode.OK
+    assert world.rules("not-applicable") >= KEY_RULES
+    for ran in (world.check("key lint"), world.check("posture check", "--rule", "KY-01")):
+        assert (ran.code, "✓" in ran.out, "not checked" in ran.out) == (ExitCode.OK, False, True), ran.out + ran.err
+    report = world.folder / "report.html"
+    assert "1 key not seen" in world.run("posture", "report", "--out", str(report)).out
+    assert "1 key not seen" in report.read_text()
+
+
+def test_a_lint_of_one_user_passes_only_if_that_user_has_keys(tmp_path: Path) -> None:
+    options = ("--crypto-user", "crypto_user")
+    assert blind_world("a user without keys", tmp_path).check("key lint", *options).code == ExitCode.PARTIAL
+    assert BlindWorld(SHAPES["team-without-password"], tmp_path).check("key lint", *options).code == ExitCode.OK
+
+
+def test_the_step_of_the_sync_check_also_lets_a_simulation_pass(tmp_path: Path) -> None:
+    world = blind_world("a user without keys", tmp_path)
+    assert state_intent(world, world.check("sync check"))
+    assert world.check("cluster what-if").code == ExitCode.OK
+
+
+def test_a_simulation_passes_with_counts_if_the_operator_asks_for_no_more(tmp_path: Path) -> None:
+    world = blind_world("no host", tmp_path)
+    assert world.check("cluster what-if", "--via", "control").code == ExitCode.OK
+    assert world.run("config", "set", "cluster.orders.count_only", "true").code == ExitCode.OK
+    assert world.check("cluster what-if").code == ExitCode.OK
+
+
+def test_the_users_are_exported_as_csv(tmp_path: Path) -> None:
+    assert "crypto_user,crypto-user,false,,,full," in BlindWorld(Shape(), tmp_path).run("user", "list", "-o", "csv").out
