@@ -117,7 +117,7 @@ class KeyListings(Service):
         or a failure (`with_error`):
 
         A user for whom no login is to be tried, such as one without a password, is omitted; see
-        `_reason_to_skip`. That never applies to `first`.
+        `_reason_to_skip`. That never applies to `first`. So is a user whose password the operator declines to type.
 
         A user with MFA cannot log in with a password alone. That is a failure if the user is `first`, or if a login
         would have been tried and the user's keys are required. Otherwise the user is omitted.
@@ -160,7 +160,7 @@ class KeyListings(Service):
             except Interrupted:
                 raise
             except HsmctlError as error:
-                left_out = left_out.with_error(name, error, UnlistedReason.UNREADABLE_PASSWORD)
+                left_out = left_out.without_password(name, error)
         return ListingLogins(tuple(logins), left_out, cluster_id)
 
     def empty_listing(self, cluster_id: str) -> ClusterKeyListing:

@@ -230,7 +230,7 @@ class FurtherUsers:
             except Interrupted:
                 raise
             except HsmctlError as error:
-                left_out = left_out.with_error(user, error, UnlistedReason.UNREADABLE_PASSWORD)
+                left_out = left_out.without_password(user, error)
         return ListingLogins(tuple(logins), left_out)
 
     def _configured_further_users(self, cluster_id: str) -> list[str]:

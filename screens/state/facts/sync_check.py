@@ -7,7 +7,7 @@ result is in `coverage`. `run_sync_check.py` fills the record, and `FleetState.c
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import TYPE_CHECKING
 
@@ -33,6 +33,12 @@ class CheckOptions(SyncRequest):
     in_background: bool = True
     once: bool = False
     """Whether the check is the next step of a problem, and was not typed."""
+    lacks_password: bool = False
+    """Whether the operator has declined to type a password for it."""
+
+    def after_declining(self) -> CheckOptions:
+        """Return the options with which the result says whose keys were left out, and does not pass."""
+        return replace(self, lacks_password=True, requirements=replace(self.requirements, every_owner=True))
 
     @property
     def skips_keys(self) -> bool:
@@ -99,8 +105,8 @@ class SyncCheck:
 
     @property
     def skips_keys(self) -> bool:
-        """Return whether the options asked for a check that lists no keys."""
-        return self.options is not None and self.options.skips_keys
+        """Return whether the operator chose to leave keys out, by an option or by declining a password."""
+        return self.options is not None and (self.options.skips_keys or self.options.lacks_password)
 
     @property
     def has_missed_keys(self) -> bool:

@@ -5,11 +5,12 @@ The UI starts a check by itself only if no password prompt or keyring dialog can
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.base.asking import Asking, asking
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import HsmctlError, NothingTyped
 from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.connection import Connection
@@ -59,8 +60,19 @@ def why_not_repeated(connection: Connection, cluster: Cluster, *, needs_operator
     return ""
 
 
-def collect_typed_passwords(connection: Connection, cluster_id: str) -> bool:
-    """Ask for the typed passwords of a check that are not at hand; return False if this work may not ask."""
+class PasswordAnswers(Enum):
+    """What became of the questions for a check's passwords."""
+
+    ANSWERED = auto()
+    DECLINED = auto()
+    """The operator has cancelled at least one."""
+    NOT_ASKED = auto()
+    """The running work may not ask."""
+
+
+def collect_typed_passwords(connection: Connection, cluster_id: str) -> PasswordAnswers:
+    """Ask for the typed passwords of a check that are not at hand."""
+    outcome = PasswordAnswers.ANSWERED
     logins = connection.logins
     logins.forget_refused()
     for user in logins.named_users(cluster_id):
@@ -68,10 +80,12 @@ def collect_typed_passwords(connection: Connection, cluster_id: str) -> bool:
             if not logins.has_password(cluster_id, user):
                 logins.get(cluster_id, user)
         except NotAsked:
-            return False
+            return PasswordAnswers.NOT_ASKED
+        except NothingTyped:
+            outcome = PasswordAnswers.DECLINED
         except HsmctlError:  # the check reports it, and lists the keys of the other users
             continue
-    return True
+    return outcome
 
 
 async def ask_for_keys(connection: Connection, cluster: Cluster) -> None:

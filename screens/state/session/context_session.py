@@ -39,6 +39,7 @@ from hsmctl.screens.state.background.background_threads import call, start, stre
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.session.arming import Arming
 from hsmctl.screens.state.session.check_logins import (
+    PasswordAnswers,
     collect_typed_passwords,
     may_check_unasked,
     needs_typed_password,
@@ -151,7 +152,7 @@ class ContextSession:
         self._hosts_checked_ids: set[str] = set()
         """The ids of the clusters whose client hosts were checked."""
         self._awaiting_password_ids: set[str] = set()
-        """The ids of the clusters whose last check was left out, because it could not ask for a password."""
+        """The ids of the clusters whose last check lacked a password, because it could not ask or was declined."""
         self._publish = publish
         self._followed_settings = FollowedSettings()
         self.epoch = 0
@@ -513,25 +514,28 @@ class ContextSession:
 
     async def _check_with_passwords(self, cluster: Cluster, options: CheckOptions | None) -> bool:
         """Run a check if its passwords can be had, and return whether it has run."""
-        has_passwords = await self._collect_passwords(cluster, options)
-        if has_passwords:
-            await self._check(cluster, options)
-        return has_passwords
+        from hsmctl.screens.state.facts.sync_check import CheckOptions
 
-    async def _collect_passwords(self, cluster: Cluster, options: CheckOptions | None) -> bool:
-        """Ask for a check's passwords right after the key press, and return whether the check is to run.
-
-        A check that may not ask is left out, because it would store a failure that is not the cluster's.
-        """
-        if options and (options.skips_keys or options.names):
-            return True
-        if self._has_hosts_to_check(cluster) and needs_typed_password(self.connection, cluster):
-            collecting = start(partial(collect_typed_passwords, self.connection, cluster.cluster_id))
-            if not await wait_for(collecting):
-                self._awaiting_password_ids.add(cluster.cluster_id)
-                return False
-        self._awaiting_password_ids.discard(cluster.cluster_id)
+        answers = await self._collect_passwords(cluster, options)
+        if answers is PasswordAnswers.NOT_ASKED:  # it would store a failure that is not the cluster's
+            return False
+        if answers is PasswordAnswers.DECLINED:
+            options = (options or CheckOptions()).after_declining()
+        await self._check(cluster, options)
         return True
+
+    async def _collect_passwords(self, cluster: Cluster, options: CheckOptions | None) -> PasswordAnswers:
+        """Ask for a check's passwords right after the key press. Without all of them, no check follows by itself."""
+        answers = PasswordAnswers.ANSWERED
+        if options and (options.skips_keys or options.names):
+            return answers
+        if self._has_hosts_to_check(cluster) and needs_typed_password(self.connection, cluster):
+            answers = await wait_for(start(partial(collect_typed_passwords, self.connection, cluster.cluster_id)))
+        if answers is PasswordAnswers.ANSWERED:
+            self._awaiting_password_ids.discard(cluster.cluster_id)
+        else:
+            self._awaiting_password_ids.add(cluster.cluster_id)
+        return answers
 
     async def check_everything(
         self, cluster: Cluster, options: CheckOptions | None = None, *, is_requested: bool = False

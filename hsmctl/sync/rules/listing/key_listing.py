@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import HsmctlError, NothingTyped
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmInfo
 from hsmctl.sync.rules.listing.key_count import HighestKeyCount
@@ -102,6 +102,14 @@ class ClusterKeyListing:
             return listing
         why = error.why if error.what in (user, f"user {user}") else str(error)
         return listing.with_unlisted(UnlistedUser(user=user, reason=reason, why=why, fix=error.hint))
+
+    def without_password(self, user: str, error: HsmctlError) -> ClusterKeyListing:
+        """Return the listing with a user whose password could not be had. Declining to type it is no failure."""
+        if not isinstance(error, NothingTyped):
+            return self.with_error(user, error, UnlistedReason.UNREADABLE_PASSWORD)
+        why = "its password was not typed"
+        fix = f"to list the keys of {user}, try again and type its password"
+        return self.with_unlisted(UnlistedUser(user=user, reason=UnlistedReason.NO_PASSWORD, why=why, fix=fix))
 
     @property
     def unaccepted_errors(self) -> dict[str, HsmctlError]:
