@@ -67,10 +67,11 @@ def argument_values(screen: DataScreen, takes: ArgumentKind) -> Sequence[str]:
         case ArgumentKind.CLIENT:
             return [client.name for client in screen.session.connection.context.clients]
         case ArgumentKind.CHECK:
-            check_methods = ["login", "each-hsm", "host", "control"]
-            if screen.session.conveniences.hsms_are_tokens:
-                check_methods.insert(1, "lab-node")
-            return (*(f"--via {method}" for method in check_methods), "--deep")
+            from hsmctl.screens.state.commands.check_arguments import possible_checks
+
+            if screen.token and not screen.cluster:
+                return possible_checks(screen.token.session.connection, of_tokens=True)
+            return possible_checks(screen.session.connection, of_tokens=False)
         case ArgumentKind.BUNDLE:
             if screen.cluster:
                 return [f"evidence-{screen.cluster.cluster_id}-{_timestamp(screen)}.json"]

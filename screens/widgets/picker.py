@@ -117,6 +117,7 @@ class Picker(Input):
 
     def on_blur(self) -> None:
         """Close the list."""
+        self._completion.forget()
         self.close()
 
     def on_input_changed(self) -> None:
@@ -127,6 +128,7 @@ class Picker(Input):
         """
         if self.value == self._listed_for or not (self.has_focus and self.has_list):
             return
+        self._completion.forget()
         word = self._current_word
         matches = self._matching(word)
         if [pick.value for pick in matches] == [word]:

@@ -108,7 +108,7 @@ class FilterLine(Horizontal):
 class CommandLine(Vertical):
     """Takes a command or screen by name, with completion.
 
-    A completion is a whole line, of which the row above the input shows only the last word. The mouse wheel scrolls
+    A completion is a whole line, of which the row above the input shows what is left to type. The mouse wheel scrolls
     that row: `_skipped` counts the completions that are out of view on the left, and `_offered` has the others.
     """
 
@@ -241,7 +241,7 @@ class CommandLine(Vertical):
     def on_click(self, event: Click) -> None:
         """Take the clicked completion; run it if it is already in the line."""
         # The column at which each shown word ends, counting the two spaces after it.
-        ends = accumulate(len(line.rpartition(" ")[2]) + 2 for line in self._offered)
+        ends = accumulate(len(self._shown_part(line)) + 2 for line in self._offered)
         line = next((line for line, end in zip(self._offered, ends, strict=True) if event.screen_x < end), None)
         if line and event.widget is self._candidates:
             if line == self._input.value:
@@ -260,12 +260,17 @@ class CommandLine(Vertical):
         self._input.value = line
         self._input.cursor_position = len(line)
 
+    def _shown_part(self, completion: str) -> str:
+        """Return a completion without the words that were typed in full before it."""
+        whole_words = self._completion.typed.rpartition(" ")[0].split()
+        return completion.split(" ", len(whole_words))[-1]
+
     def _show_completions(self, line: str, skipped: int = 0) -> None:
         """Show the completions of `line`, except the first `skipped`, and what the command does."""
         matches = self._completion.offer(line)
         self._skipped = max(0, min(skipped, len(matches) - 1))
         self._offered = matches[self._skipped :]
-        first, *rest = [candidate.rpartition(" ")[2] for candidate in self._offered] or [""]
+        first, *rest = list(map(self._shown_part, self._offered)) or [""]
         meaning = self._explain(line)
         first_role = TextRole.MUTED if self._skipped else TextRole.ACCENT
         spans: list[Span] = [(first, first_role)]

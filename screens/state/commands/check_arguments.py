@@ -10,7 +10,7 @@ import shlex
 import click
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import UsageError
+from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.connection import Connection
 from hsmctl.screens.state.facts.sync_check import CheckOptions
 from hsmctl.sync.checking.check_sources import choose_sources
@@ -20,6 +20,24 @@ from hsmctl.sync.commands.sync import check_sync
 _ACCEPTED_OPTIONS = ("cluster", "via", "client", "deadline", "deep", "yes")
 """The parameters of `sync check` that work in the UI. The others set the exit code, or concern files and tokens that
 the screen does not show."""
+_WAYS_TO_CHECK = ("--via login", "--via lab-node", "--via each-hsm", "--via host", "--via control", "--deep")
+
+
+def possible_checks(connection: Connection, *, of_tokens: bool) -> list[str]:
+    """Return the arguments to offer after `:check`: those that the context accepts as they are."""
+    parse = token_check_options if of_tokens else check_options
+
+    def is_accepted(line: str) -> bool:
+        try:
+            parse(line, connection)
+        except HsmctlError:
+            return False
+        return True
+
+    ways = list(filter(is_accepted, _WAYS_TO_CHECK))
+    if "--deep" not in ways and is_accepted("--deep --yes"):
+        ways.append("--deep --yes")
+    return ways
 
 
 def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]:

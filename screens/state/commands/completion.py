@@ -23,26 +23,36 @@ class Completion:
         """`complete` returns the matches for a partly typed text, best first."""
         self._complete = complete
         self._offered: tuple[str, ...] = ()
+        self.typed = ""
+        """The text whose matches were offered last."""
 
     def offer(self, text: str) -> Sequence[str]:
         """Return the matches for the text; after a completion, all matches of the text typed before it."""
         if text not in self._offered:
-            self._offered = ()
+            self.forget()
+            self.typed = text
             return self._complete(text)
         return self._offered
 
+    def forget(self) -> None:
+        """Stop cycling, so that the next tab is a first one."""
+        self._offered = ()
+
     def begin(self, text: str) -> None:
         """Make tab cycle through the matches for `text`, even if the field already holds one of them."""
+        self.typed = text
         self._offered = tuple(self._complete(text))
 
     def next(self, text: str) -> str | None:
-        """Return the best match, or the next one after a completion; None if there is no other."""
+        """Return the best match, or the next one after a completion; None if there is no other.
+
+        As in a shell, the first tab keeps a text that is a whole match, even if longer ones begin with it.
+        """
         if text not in self._offered:
-            self._offered = tuple(self._complete(text))
-        if not self._offered or self._offered == (text,):
+            self.begin(text)
+            return None if text in self._offered else next(iter(self._offered), None)
+        if self._offered == (text,):
             return None
-        if text not in self._offered:
-            return self._offered[0]
         following = self._offered.index(text) + 1
         return self._offered[following % len(self._offered)]
 
