@@ -49,6 +49,7 @@ if TYPE_CHECKING:
 
 _WIDE_HEADER_WIDTH = 100
 """Width from which region and account are shown."""
+_CHECKING: Spans = sign(Mark.PENDING), (" checking", TextRole.MUTED)
 _LONGEST_FIX_LABEL = 30
 """The width with which `f` still fits into the key line at 80 columns."""
 _ALWAYS_SHOWN = (ACTIONS, LINE, HELP)
@@ -199,7 +200,8 @@ def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
     app = screen.hsmctl_app
     session = screen.session
     sessions = app.sessions
-    if summary := _problem_summary(sessions):
+    summary = _problem_summary(sessions)
+    if summary:
         yield Part(summary, ATTENTION)
     if hold := _hold_text(screen):
         yield Part(((f" {hold} ", TextRole.WARN_CHIP),), ATTENTION)
@@ -214,7 +216,9 @@ def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
     data_age = ""
     if screen.data_time:
         data_age = f"{age(session.connection.clock.now(), screen.data_time)} ago"
-    if not app.every:
+    if _is_checking(screen) and summary != _CHECKING:
+        yield Part(((f"{Mark.PENDING.glyph} checking", TextRole.ACCENT),), CHECK)
+    elif not app.every:
         yield Part(((f"paused {data_age}".strip(), TextRole.WARN),), PAUSE)
     elif checks_state := max(member.checks_state for member in sessions.members):  # stopped before paused
         yield Part(((f"checks {checks_state}", TextRole.WARN),), CHECK)
@@ -222,6 +226,12 @@ def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
         yield Part(((f"updated {data_age}", TextRole.MUTED),), REFRESH, is_optional=True)
     elif data_age:
         yield Part(((data_age, TextRole.MUTED),), REFRESH, is_optional=True)
+
+
+def _is_checking(screen: DataScreen) -> bool:
+    """Return whether a check of any cluster or token is running."""
+    fleets = [session.fleet for session in screen.hsmctl_app.sessions.members]
+    return any(check.running for fleet in fleets for check in (*fleet.checks.values(), fleet.check(None)))
 
 
 def _hold_text(screen: DataScreen) -> str:
@@ -244,7 +254,7 @@ def _problem_summary(sessions: SessionGroup) -> Spans:
     if sessions.fleet.complete or sessions.fleet.old_checks & sessions.fleet.old_statuses:
         return _overall_state(sessions, "no problems")
     if sessions.fleet.loading:
-        return sign(Mark.PENDING), (" checking", TextRole.MUTED)
+        return _CHECKING
     if passed_at := sessions.fleet.oldest_pass:
         now = sessions.members[0].connection.clock.now()
         return sign(Mark.UNPROVEN), (f" keys checked {age(now, passed_at)} ago", TextRole.MUTED)
@@ -273,7 +283,7 @@ def _token_state(sessions: SessionGroup) -> Spans:
     if not checks:
         return ()
     if any(check.running for check in checks):
-        return sign(Mark.PENDING), (" checking", TextRole.MUTED)
+        return _CHECKING
     if all(check.complete and not check.error for check in checks):
         return _overall_state(sessions, "no differences")
     return sign(Mark.UNPROVEN), (" not compared", TextRole.MUTED)

@@ -217,7 +217,7 @@ class ClientsScreen(BaseScreen):
         if self._readings.awaited:
             note = "checking…"
         verdict = self.banner_verdict(clients_verdict(rows))
-        self.verdict.draw(lambda room: verdict_lines(*verdict, room.width, note))
+        self.verdict.draw(lambda room: verdict_lines(*verdict, room.width, note, is_busy=bool(note)))
         self.detail.update()
 
     def tick(self) -> None:

@@ -42,15 +42,17 @@ class Banner(Detail):
 
 
 def verdict_lines(
-    mark: Mark, word: str, sentence: str, width: int, note: str = "", most: int | None = None
+    mark: Mark, word: str, sentence: str, width: int, note: str = "", most: int | None = None, *, is_busy: bool = False
 ) -> list[Spans]:
     """Return a verdict as a coloured label followed by the wrapped sentence.
 
     Args:
         note: A dimmed text at the right of the first line; it is dropped if there is no room.
         most: The maximum number of lines; None for no limit.
+        is_busy: Whether the note says that work is running. The sentence then makes room for it.
     """
-    first, *more = wrap_spans((SPACE, chip(mark, word), SPACE, (f" {sentence}", TextRole.STRONG)), width, most)
+    room = width - len(note) - 2 if is_busy else width
+    first, *more = wrap_spans((SPACE, chip(mark, word), SPACE, (f" {sentence}", TextRole.STRONG)), room, most)
     fits = sum(len(text) for text, _ in first) + len(note) + 2 <= width
     if fits:
         first = align_left_and_right(first, ((note, TextRole.MUTED),), width)

@@ -75,6 +75,8 @@ class Header(Widget):
             if excess > 0 and part.command:
                 short_name = shorten(name, max(_MIN_NAME_WIDTH, len(name) - excess))
                 left[index] = part._replace(spans=((short_name, name_role), *part.spans[1:]))
+        if _width((*left, *right)) >= self.size.width:
+            right[::2] = [_gap(1)] * len(right[::2])
         self._drawn = [*left, _gap(self.size.width - _width((*left, *right)) - 1), *right]
         return content([[span for part in self._drawn for span in part.spans]])
 

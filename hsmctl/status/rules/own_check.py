@@ -14,6 +14,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.metrics import Sample
 from hsmctl.base.evidence import Ok, Outcome, value_or
 from hsmctl.state.rules.observation import Memory, Topic
 from hsmctl.state.rules.open_problems import unclosed_problems
@@ -52,13 +53,28 @@ def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:
 
     3. As in 2, but the facts were read after the check ended, or the check has no CloudWatch counts. It adds nothing,
     and the facts are unchanged.
+
+    In each case, the HSMs that it has found unhealthy are so for all rules, unless the facts were read after it.
     """
     evidence = report.evidence
+    if facts.at <= ended:
+        facts = _with_unhealthy_hsms(facts, evidence, ended)
     if report.observation is None or value_or(facts.memory, Memory()).position <= report.observation.follows:
         return _with_coverage(facts, report, ended)
     if facts.at > ended or not evidence.counts:
         return facts
     return _with_coverage(facts, judge(_aws_evidence(evidence)), ended)
+
+
+def _with_unhealthy_hsms(facts: Facts, evidence: ClusterEvidence, ended: datetime) -> Facts:
+    """Return the facts with the check's newer reading of the metric HsmUnhealthy. A mute HSM has no values."""
+    failed_ids = [hsm_id for hsm_id in evidence.unhealthy if not facts.is_unhealthy(hsm_id)]
+    if not (failed_ids and isinstance(facts.unhealthy, Ok)):
+        return facts
+    samples = dict(facts.unhealthy.value)
+    for hsm_id in failed_ids:
+        samples[hsm_id] = () if hsm_id in evidence.mute else (*samples.get(hsm_id, ()), Sample(ended, 1.0))
+    return replace(facts, unhealthy=Ok(samples))
 
 
 def _with_coverage(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:

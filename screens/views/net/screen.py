@@ -566,7 +566,7 @@ class NetScreen(ClusterBaseScreen):
             word = "HSM fault"
             faults = [f"{hsm}: {problem.brief}" for hsm, problem in faulty.items()]
             sentence = join_first_names(faults, 2)
-        return [*verdict_lines(mark, word, sentence, room.width, shown_note), *summary]
+        return [*verdict_lines(mark, word, sentence, room.width, shown_note, is_busy=bool(self._activity)), *summary]
 
     @property
     def _selection(self) -> Selection | None:
