@@ -7,6 +7,7 @@ from dataclasses import replace
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.base.secret import is_stored
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.host.rules.user import HsmUser, check_name
 from hsmctl.screens.forms.job import FormSituation
@@ -16,11 +17,12 @@ from hsmctl.screens.state.settings.typed_settings import ADDRESS
 _ROLES = (Pick("crypto-user", "Crypto user"), Pick("admin", "Admin"))
 _TYPED = "typed"
 """The choice for a password that is not generated, but typed or taken from the context."""
+_STORE_HELP = "A stored password is generated. A typed one is saved nowhere."
 _STORES = (
-    Pick("secretsmanager", "Secrets Manager", "generate one and save it"),
-    Pick("ssm", "Parameter Store", "generate one and save it"),
-    Pick("file", "File", "generate one and save it"),
-    Pick("keyring", "Keyring", "generate one and save it"),
+    Pick("secretsmanager", "Store it in Secrets Manager"),
+    Pick("ssm", "Store it in Parameter Store"),
+    Pick("file", "Store it in a file"),
+    Pick("keyring", "Store it in the keyring"),
 )
 
 
@@ -39,8 +41,9 @@ def create_user(situation: FormSituation) -> Layout:
 
     def layout(values: FieldValues) -> Form:
         name = first(values, "name").lower()
-        usual_password = Pick(_TYPED, "My own", "you type it in the next window")
-        if source := context.password_source(name):
+        usual_password = Pick(_TYPED, "Type it", "after the plan")
+        source = context.password_source(name)
+        if source and is_stored(source):
             usual_password = Pick(_TYPED, "From the context", f"{source.kind}:{'/'.join(source.where)}")
         store = first(values, "store") or _TYPED
         default_locations = {
@@ -61,7 +64,7 @@ def create_user(situation: FormSituation) -> Layout:
         fixed: FieldValues = {}
         if store != _TYPED:
             fixed = {"sink": (f"{store}:{first(values, 'place')}",)}
-        store_field = Field(name="store", label="Password", hidden="sink" in situation.typed)
+        store_field = Field(name="store", label="Password", help=_STORE_HELP, hidden="sink" in situation.typed)
         role_help = "A crypto user owns and uses keys. An admin manages users and cannot use keys."
         name_help = "1 to 31 letters, digits and underscores."
         fields = (

@@ -14,13 +14,15 @@ from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, first
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings.editor import ConfigFile
-from hsmctl.base.settings.hints import BLANKS, FILE, OR_PROMPT, PASSWORD_SOURCE
+from hsmctl.base.settings.hints import BLANKS, FILE, PASSWORD_SOURCE
 from hsmctl.base.settings.keys import dotted_name
+from hsmctl.screens.forms.password_choice import PLACES, with_password_choice
 from hsmctl.screens.state.words.capitals import label_text
 from hsmctl.screens.state.words.setting_advice import setting_label, settings_in, settings_in_words
 
 _HELP = {"price_per_hour": "In USD for one HSM, such as 1.60."}
-_PASSWORD_HELP = f"Its place, never the password: secretsmanager:NAME, ssm:NAME or file:PATH. {OR_PROMPT}"
+_PASSWORD_HELP = f"Never the password itself, but {PLACES}."
+_CHOICE_HELP = "A typed password is asked for when it is needed, so a scheduled check cannot use it."
 
 
 def settings_form(commands: Sequence[Command]) -> Form:
@@ -38,6 +40,15 @@ def settings_form(commands: Sequence[Command]) -> Form:
         changes=False,
         plans=False,
     )
+
+
+def settings_layout(form: Form, values: FieldValues) -> Form:
+    """Return a form of settings in which each password is chosen as typed or stored."""
+    for field in form.fields:
+        if field.takes == PASSWORD_SOURCE:
+            if_empty = "" if field.required else "Leave it"
+            form = with_password_choice(form, field, values, help_text=_CHOICE_HELP, if_empty=if_empty)
+    return form
 
 
 def set_advised(commands: Sequence[Command], values: FieldValues, file: ConfigFile, context: str) -> None:
@@ -86,7 +97,7 @@ def _command_fields(command: Command) -> Iterator[Field]:
         if blank == PASSWORD_SOURCE:
             help_text = _PASSWORD_HELP
         kind = FieldKind.FILE if blank == FILE else FieldKind.TEXT
-        yield Field(name=key, kind=kind, label=setting_label(key), help=help_text)
+        yield Field(name=key, kind=kind, label=setting_label(key), help=help_text, takes=blank)
     if not (blanks or open_sections):
         yield Field(name=" ".join(command.arguments), kind=FieldKind.FLAG, label="Set", help=settings_in_words(command))
 

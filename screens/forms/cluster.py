@@ -31,7 +31,6 @@ _BALANCED = "balanced"
 _HOURS_A_MONTH = 730
 _MOST_HSMS = 32
 _MODES = (Pick("fips", "FIPS"), Pick("non_fips", "Non-FIPS"))
-_SINK_HELP = "Where a generated password is saved. Enter prompt to type your own, which is saved nowhere."
 
 
 def add_hsm(situation: FormSituation) -> Layout:
@@ -182,7 +181,6 @@ def _create_or_finish_layout(situation: FormSituation) -> Layout:
     context = situation.connection.context
     given_name = first({**situation.typed, **situation.filled}, "name")
     existing = _find_cluster(given_name, situation)
-    own_secrets = context.conveniences.own_secrets
     authorities = _ca_kind_picks(context, _ca_tokens(situation))
     has_roots = bool(context.hardware_roots)
     roots_usual = "that of the context" if has_roots else "needed to verify the HSM"
@@ -217,16 +215,6 @@ def _create_or_finish_layout(situation: FormSituation) -> Layout:
             )
             for root, label in (("aws_root", "AWS root"), ("manufacturer_root", "Vendor root"))
         ]
-        sink = replace(
-            form["sink"],
-            setting="*passwords.admin",
-            label="Save admin password",
-            help=_SINK_HELP,
-            hidden=not will_activate,
-            rare=True,
-        )
-        if not (own_secrets or "admin" in context.passwords):
-            sink = replace(sink, rare=False, required=True, suggested="secretsmanager:hsm/{cluster}/admin")
         backup = replace(form["backup"], label="From backup", rare=True, hidden=existing is not None)
         own_ca = _own_ca_field(context, values)
         gets_table = True
@@ -246,7 +234,7 @@ def _create_or_finish_layout(situation: FormSituation) -> Layout:
             replace(own_ca, hidden=own_ca.hidden or not (will_sign and gets_table)),
             *(replace(field, hidden=field.hidden or not gets_table) for field in _host_fields(context, values)),
             *roots,
-            sink,
+            replace(form["sink"], hidden=not will_activate),
             backup,
             *(replace(form[field_name], rare=True, hidden=existing is not None) for field_name in creation_field_names),
             *(replace(form[field_name], hidden=not will_activate) for field_name in ("second_sink", "second_admin")),

@@ -14,6 +14,7 @@ from hsmctl.screens.forms.generated import generated_layout
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file_field, with_remaining_fields
 
+_EXPORT_HELP = "Saves the public key or certificate. To export a private key, press esc, then U, and choose Wrap."
 _PKCS1 = Pick("rsa-pkcs", "RSA PKCS#1 v1.5")
 _CIPHERS = {
     "AES": (
@@ -70,6 +71,8 @@ def with_suggested_file(situation: FormSituation) -> Layout:
     chosen encoding as its suffix.
     """
     key = chosen_key(situation)
+    if situation.form.path[-1] == "export":
+        situation = replace(situation, form=replace(situation.form, help=_EXPORT_HELP))
     default_layout = generated_layout(situation)
     if key is None:
         return default_layout

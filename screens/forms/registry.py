@@ -22,6 +22,7 @@ from hsmctl.screens.forms.key_output import encrypt_or_decrypt, with_suggested_f
 from hsmctl.screens.forms.key_use import request_certificate, sign, verify
 from hsmctl.screens.forms.key_wrap import unwrap_key, wrap_key
 from hsmctl.screens.forms.new_key import derive_secret, generate_key, import_key
+from hsmctl.screens.forms.password_choice import with_admin_passwords
 from hsmctl.screens.forms.picks import with_picks
 from hsmctl.screens.forms.prerequisites import import_certificate, restore_test, sign_manifest
 from hsmctl.screens.state.words.window_wording import with_fields_named
@@ -72,6 +73,7 @@ def layout_for(situation: FormSituation, *, at_once: bool = False) -> Layout:
     layout = generated_layout(situation)
     if job and not at_once:
         layout = with_typed_fields(job(situation), situation)
+    layout = with_admin_passwords(layout, situation)
     layout = with_admin_fields(layout, situation)
     layout = with_lint_remarks(layout, situation)
     return lambda values: with_fields_named(layout(values), situation.form.fields)

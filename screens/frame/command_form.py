@@ -42,7 +42,7 @@ from hsmctl.screens.state.words.window_wording import WindowWording
 from hsmctl.screens.widgets.answer_text import answer_lines
 from hsmctl.screens.widgets.facts import muted_lines
 from hsmctl.screens.widgets.form_window import FormAdvice, FormWindow
-from hsmctl.screens.widgets.glyph import Spans
+from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.screens.widgets.result_window import ResultWindow
 
 if TYPE_CHECKING:
@@ -182,6 +182,7 @@ _RESULT_NAMES: dict[tuple[str, ...], tuple[str, str]] = {
 }
 """By command: the table that lists its result, and the field with the name of that row."""
 _OTHER_CERTIFICATES = "This lists only stored certificates. Overview also counts those of the cluster and its clients."
+_TITLE_FIELDS = ("cluster", "on", "replica", "source")
 _WINDOW_WIDTH = 110
 _FRAME_WIDTH = 6
 _APPROVAL = "bundle"
@@ -359,7 +360,7 @@ class _FormRun:
                 layout=layout,
                 typed=typed,
                 line_for=self._shell_line,
-                about=self.about,
+                about=self.about or self._supplied_lines(initial_form),
                 where=self._target_names(initial_form),
                 at_once=at_once,
                 refused=refused,
@@ -445,7 +446,7 @@ class _FormRun:
         """
         shown_field_names = {field.name for field in form.shown}
         targets = []
-        for field_name in ("cluster", "on", "replica", "source"):
+        for field_name in _TITLE_FIELDS:
             target = first(self.filled, field_name)
             if target and field_name not in shown_field_names:
                 cluster = self.session.fleet.cluster(target)
@@ -453,6 +454,15 @@ class _FormRun:
                     target = cluster.name
                 targets.append(target)
         return " · ".join(dict.fromkeys(targets))
+
+    def _supplied_lines(self, form: Form) -> list[Spans]:
+        """Name what the screen has filled in, such as the selected backup, unless the title or a field shows it."""
+        shown_names = {*_TITLE_FIELDS, *(field.name for field in form.shown)}
+        return [
+            ((f"  {field.label}  ", TextRole.MUTED), (" ".join(self.filled[field.name]), TextRole.STRONG))
+            for field in self.form.fields
+            if field.name not in shown_names and any(self.filled.get(field.name, ()))
+        ]
 
     def _plan_again(self, values: FieldValues) -> Plan:
         answer = self._run_command(values)

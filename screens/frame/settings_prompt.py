@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.app.form_fields import FieldValues, FormAnswer
 from hsmctl.base.errors import HsmctlError
-from hsmctl.screens.forms.advised_settings import set_advised, settings_form
+from hsmctl.screens.forms.advised_settings import set_advised, settings_form, settings_layout
 from hsmctl.screens.state.settings.saved_settings import is_saved, save_settings, use_until_quit
 from hsmctl.screens.state.words.setting_advice import offered_settings
 from hsmctl.screens.widgets.form_window import FormWindow
@@ -45,7 +45,9 @@ class SettingsPrompt:
             note = f"They are saved in {self.app.config_file}."
         form = settings_form(commands)
         form = replace(form, help=about or form.help, title=title or form.title)
-        window = FormWindow(form, {}, partial(self._apply_settings, commands), note=note)
+        window = FormWindow(
+            form, {}, partial(self._apply_settings, commands), layout=partial(settings_layout, form), note=note
+        )
         answer: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         self.app.push_screen(window, answer.set_result)
         return isinstance(await answer, FormAnswer)

@@ -37,6 +37,8 @@ class BaseApp(App[Result]):
     """A Textual app with hsmctl's themes, input ordering and error handling."""
 
     TITLE = "hsmctl"
+    shows_form_commands = False
+    """Whether forms show their shell command. What the operator chooses in one form holds for the next."""
     _first_theme: str | None = None
     """The theme that the app starts with, kept so that its styles are parsed only once. It is None during `__init__`,
     until the themes are registered. It then holds the theme's name, until the first call of `refresh_css` empties

@@ -63,10 +63,6 @@ class FieldList(VerticalGroup):
     class Finished(Message):
         """Enter was pressed in the last field."""
 
-        def __init__(self, *, has_picked: bool) -> None:
-            super().__init__()
-            self.has_picked = has_picked
-
     def __init__(self, layout: Layout, known: FieldValues, typed: FieldValues) -> None:
         """Create the inputs. The layout decides which fields are shown.
 
@@ -215,15 +211,10 @@ class FieldList(VerticalGroup):
         sequences, so Enter in the last common field finishes the form too.
         """
         control = self.screen.focused
-        has_picked = False
         if isinstance(control, Choice):
-            has_picked = control.has_moved
             control.take()
-        elif isinstance(control, Picker):
-            typed = control.value
-            if not control.take():
-                return
-            has_picked = control.value != typed
+        elif isinstance(control, Picker) and not control.take():
+            return
         self.follow_edits()
         current = self._current_field
         if current is None:
@@ -234,7 +225,7 @@ class FieldList(VerticalGroup):
         if following := names[names.index(current.name) + 1 :]:
             self.screen.set_focus(self.controls[following[0]])
         else:
-            self.post_message(self.Finished(has_picked=has_picked))
+            self.post_message(self.Finished())
 
     def action_complete(self) -> None:
         """Complete the typed text; if there is nothing to complete, go to the next field."""
@@ -300,7 +291,7 @@ class FieldList(VerticalGroup):
             spans = self._note_for(field)
             new_content = content([spans])
             if note.content != new_content:
-                note.update(new_content, layout=False)
+                note.update(new_content)
                 note.set_class(bool(spans), "-said")
 
     def _note_for(self, field: Field) -> Spans:

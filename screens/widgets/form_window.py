@@ -1,4 +1,4 @@
-"""The window that shows an hsmctl command as a form, with the equivalent shell command below the fields.
+"""The window that shows an hsmctl command as a form, and on request the equivalent shell command.
 
 The caller supplies the `Form`, initial values and a function that runs the command. Input stays until the command
 accepts it, so an error can be corrected in place. A running command cannot be cancelled: if the window is closed or its
@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, ClassVar, cast
 
 from textual import on, work
 from textual.app import ComposeResult
@@ -28,6 +28,7 @@ from hsmctl.screens.state.background.asking import allow_asking
 from hsmctl.screens.state.background.background_threads import start, wait_for
 from hsmctl.screens.state.settings.typed_settings import shell_line
 from hsmctl.screens.state.words.window_wording import WindowWording
+from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_list import Control, FieldList
@@ -38,6 +39,7 @@ from hsmctl.screens.widgets.window import SHORT, TOO_EARLY, Frame, Window, butto
 
 if TYPE_CHECKING:
     from hsmctl.base.command import Command
+    from hsmctl.screens.widgets.base_app import BaseApp
 
 FORM_SECONDS = 300.0
 """Time limit for the window, including the time to type a password. After it, the command continues in the background.
@@ -74,6 +76,8 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         Binding("pagedown", "page(1)", "scroll the shell command down", show=False, priority=True),
         Binding("pageup", "page(-1)", "scroll the shell command up", show=False, priority=True),
         Binding("ctrl+j", "send", "run the command", show=False, priority=True),
+        Binding("ctrl+l", "toggle_line", "show or hide the shell command", show=False),
+        Binding("ctrl+y", "copy_line", "copy the shell command", show=False),
         Binding("ctrl+s", "settings", "make the advised settings", show=False),
     ]
 
@@ -133,6 +137,8 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         self._help = Static(classes="help")
         self._line = Detail(classes="line")
         self._line.scroll_keys = ("pgup", "pgdn")
+        self._shell_command = ""
+        self._line_keys = Static()
         self._message = Static(classes="wrong")
         # The button repeats the title's first word if that is the command's verb or "Create".
         verb = self._fields.form.title.split()[0]
@@ -162,12 +168,12 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         return self._fields.entered
 
     def compose(self) -> ComposeResult:
-        """Lay out description and fields; below them, always in sight, help, the shell command and two buttons."""
+        """Lay out description and fields; below them, always in sight, help, the outcome and two buttons."""
         self.set_class(self.app.size.height < SHORT[-1][0], "-short")  # the first frame comes before the breakpoints
         with self._frame:
             yield Static(content([((self._fields.form.help, TextRole.PLAIN),), *self._about]), classes="about")
             yield self._fields
-            buttons = button_row(Button("Cancel", id="cancel", compact=True), self._run_button)
+            buttons = button_row(Button("Cancel", id="cancel", compact=True), self._run_button, keys=self._line_keys)
             yield VerticalGroup(self._help, self._outcome, self._line, self._message, buttons, classes="foot")
 
     def on_mount(self) -> None:
@@ -176,6 +182,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
             inputs = (widget for widget in self.focus_chain if widget in self.controls.values())
             self.set_focus(next(inputs, self._run_button))
         self._draw()
+        self._draw_line_keys()
         self.watch(self.query_one(".foot"), "virtual_size", self._follow_cursor, init=False)
         if self._initial_error:
             self._show_error(self._initial_error)
@@ -213,6 +220,30 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         if await self._advice.ask_settings(self._advised_settings):
             self._advised_settings = ()
             self._show_message(Mark.ATTENTION, "The settings are changed; ^j tries again")
+
+    def action_toggle_line(self) -> None:
+        """Show or hide the shell command."""
+        self._base_app.shows_form_commands = not self._base_app.shows_form_commands
+        self._draw_line_keys()
+
+    def action_copy_line(self) -> None:
+        """Copy the shell command, whether it is shown or not."""
+        if self._shell_command and not self._note:
+            copy_text(self.app, self._shell_command, shown_as="the command")
+        else:
+            self._show_message(Mark.ATTENTION, "There is no command to copy")
+
+    @property
+    def _base_app(self) -> BaseApp[object]:
+        return cast("BaseApp[object]", self.app)
+
+    def _draw_line_keys(self) -> None:
+        """Show or hide the shell command, and name its keys. A note in its place is always shown."""
+        is_shown = self._base_app.shows_form_commands
+        self._line.display = is_shown or bool(self._note)
+        if not self._note:
+            keys = "^l hide the command · ^y copy it" if is_shown else "^l show the command · ^y copy it"
+            self._line_keys.update(content([((keys, TextRole.MUTED),)]))
 
     def action_page(self, by: int) -> None:
         """Scroll a shell command that would leave no room for the fields."""
@@ -283,10 +314,11 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         self._draw()
 
     @on(FieldList.Finished)
-    def _finish(self, event: FieldList.Finished) -> None:
-        """Run the command; but first show it, if Enter has just changed it by picking an entry."""
-        if event.has_picked:
-            self.set_focus(self._run_button)
+    def _finish(self) -> None:
+        """Submit the form. If that would change something without a plan, only go to its button."""
+        if self._form.changes and not self._form.plans:
+            if not self._fields.focus_missing():
+                self.set_focus(self._run_button)
         else:
             key_queue_of(self).skipped_form = True
             self.action_send()
@@ -325,7 +357,9 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         if outcome != self._outcome.content:
             self._outcome.update(outcome)
             self._outcome.set_class(bool(outcome), "-said")
-        self._help.update(content([((self._fields.help, TextRole.MUTED),)]), layout=False)
+        help_text = content([((self._fields.help, TextRole.MUTED),)])
+        if help_text != self._help.content:
+            self._help.update(help_text)
         if self.has_class(COVER):  # a click can still change a field, but not the command that was submitted
             return
         if self._fields.texts != self._shown_texts:  # without an edit, no suggestion may change
@@ -333,12 +367,13 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
             self._shown_texts = self._fields.texts
         try:
             self._shown_values = self._fields.values
-            line = self._line_for(self._shown_values)
+            self._show_line(self._line_for(self._shown_values))
         except UsageError as error:
-            line = str(error)
-        self._show_line(line)
+            self._show_line(str(error))
+            self._shell_command = ""
 
     def _show_line(self, line: str) -> None:
+        self._shell_command = line
         spans: Spans = (("$ ", TextRole.MUTED), (line, TextRole.ACCENT))
         if self._note:
             spans = ((self._note, TextRole.MUTED),)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, ClassVar, TypeVar
 
+from rich.cells import cell_len
 from textual.app import App, ComposeResult
 from textual.await_complete import AwaitComplete
 from textual.binding import Binding, BindingType
@@ -30,15 +31,31 @@ Result = TypeVar("Result")
 TOO_EARLY = "That key came too early. Read this, then press it again"
 SHORT = [(0, "-short"), (36, "-tall")]
 """Textual's vertical breakpoints: a window has the class `-short` below 36 lines, and `-tall` from there on."""
+_USUAL_WIDTH = 96
+_TITLE_MARGIN = 6
+"""The cells of a border that its title cannot use."""
 
 
 class Frame(VerticalScroll, can_focus=False, inherit_bindings=False):
     """A window's frame, with its keys in the lower edge. Its content scrolls, except a child of the class `foot`."""
 
-    def __init__(self, title: str, keys: Sequence[str], classes: str = "") -> None:
-        super().__init__(classes=classes)
-        self.border_title = Content(printable(title))
+    def __init__(self, title: str, keys: Sequence[str], classes: str = "", *, where: str = "") -> None:
+        """Create the frame. Its title begins with `where`, and moves inside the window if the border would cut it."""
+        self._where = printable(where)
+        self._title = printable(title)
+        self._title_inside = Static(Content.styled(self._title, "bold"))
+        super().__init__(self._title_inside, classes=classes)
         self.name_keys(keys)
+
+    def on_resize(self) -> None:
+        """Put the title where it fits."""
+        self._place_title(self.outer_size.width)
+
+    def _place_title(self, width: int) -> None:
+        whole_title = " · ".join(filter(None, (self._where, self._title)))
+        fits = cell_len(whole_title) <= width - _TITLE_MARGIN
+        self._title_inside.display = not fits
+        self.border_title = Content(whole_title if fits else self._where)
 
     def name_keys(self, keys: Sequence[str]) -> None:
         """Show these keyboard hints, such as "esc cancel", in the lower border."""
@@ -46,7 +63,8 @@ class Frame(VerticalScroll, can_focus=False, inherit_bindings=False):
         self._draw_edge()
 
     def on_mount(self) -> None:
-        """Say in the lower edge when there is more to see."""
+        """Show the title, and say in the lower edge when there is more to see."""
+        self._place_title(min(self.app.size.width, _USUAL_WIDTH))
         for name in ("show_vertical_scrollbar", "scroll_y"):
             self.watch(self, name, self._draw_edge, init=False)
 
@@ -72,9 +90,9 @@ def busy_workers(app: App[Any]) -> list[Worker[Any]]:
     return [worker for worker in running if worker.group != "plan" and worker.node not in lower_windows]
 
 
-def button_row(*buttons: Button) -> HorizontalGroup:
-    """Return the row of a window's buttons."""
-    return HorizontalGroup(*buttons, id="answers")
+def button_row(*buttons: Button, keys: Static | None = None) -> HorizontalGroup:
+    """Return the row of a window's buttons; `keys` stands at its left."""
+    return HorizontalGroup(*filter(None, (keys,)), *buttons, id="answers")
 
 
 class Window(ModalScreen[Result]):
