@@ -70,8 +70,9 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
 async def _lead_text_to_waiver(app: HsmctlApp, key: str) -> None:
     """Let a key list type a waiver's reason at once, as in releases whose plans began with the cursor there."""
     window = app.screen
-    if len(key) == 1 and isinstance(window, ConfirmWindow) and window.focused is None and window.plan.unmet:
-        await window.begin_waiving()
+    is_text = len(key) == 1 and key != "w"
+    if is_text and isinstance(window, ConfirmWindow) and window.focused is None and window.plan.unmet:
+        await window.action_waive()
 
 
 def _is_key(key: str) -> bool:

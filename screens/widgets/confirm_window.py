@@ -5,11 +5,11 @@ plan to run. The cost, the irreversible steps and what the operator must compare
 `cluster up` is shown as *phases*, which are groups of steps.
 
 An irreversible plan needs the last characters of an id (`CONFIRMED_BY` is their number). A plan with a failed check
-opens as a *refusal*: one check with its fix, and no field. If the operator chooses to *waive* the checks, the window
-shows them all, the plan, and a field for each reason, which the journal records.
+opens as a *refusal*: one check with its fix, and no field. If the operator presses `w` to *waive* the checks, the
+window shows them all, the plan, and a field for each reason, which the journal records.
 
 The first required field has the focus, and Enter applies the plan or says why it cannot. Typed text survives a refused
-password and a changed plan.
+password and a changed plan. New passwords are asked for last, in a `NewPasswordWindow`.
 """
 
 from __future__ import annotations
@@ -44,6 +44,7 @@ from hsmctl.change.rules.plan_summary import summarize_plan
 from hsmctl.screens.state.background.asking import allow_asking
 from hsmctl.screens.state.commands.plan_offer import PlanFix, PlanOffer
 from hsmctl.screens.state.facts.step_counter import has_phases, numbered_rows, rows_by_phase
+from hsmctl.screens.state.words.alike_steps import merge_alike_rows
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.state.words.plan_wording import CLIENTS_BOX, PlanWording, waiver_words
@@ -54,6 +55,7 @@ from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_controls import Check
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.key_queue import key_queue_of
+from hsmctl.screens.widgets.new_password_window import NewPasswordWindow
 from hsmctl.screens.widgets.password_fields import PasswordFields
 from hsmctl.screens.widgets.refusal import Refusal
 from hsmctl.screens.widgets.tab_order import is_details, tab_hint, tab_target
@@ -159,6 +161,7 @@ class ConfirmWindow(Window[Plan | None]):
         Binding("f", "letter('fix')", "run the fix of a failed check", show=False),
         Binding("ctrl+r", "check_again", "check again", show=False),
         Binding("r", "letter('check_again')", "check again", show=False),
+        Binding("w", "letter('waive')", "waive the failed checks", show=False),
         Binding("Y", "letter('copy')", "copy the shell command", show=False),
         Binding("ctrl+s", "settings", "make the advised settings", show=False),
         Binding("enter", "apply", "apply, or say why not", show=False),
@@ -180,7 +183,7 @@ class ConfirmWindow(Window[Plan | None]):
         Args:
             target: The id of what the plan changes; by default the plan's own target.
             done: The numbers of the steps that are already done, if the plan is resumed.
-            where: The name of the context, for the title.
+            where: The context and region, with which the title begins.
             command: The shell command that makes the same plan.
             fields: The fields of the form that Escape returns to.
         """
@@ -198,6 +201,8 @@ class ConfirmWindow(Window[Plan | None]):
         self._is_waiving = False
         self._saved_inputs: dict[str, str] = {}
         """What was typed before the plan last changed, by the names of the fields."""
+        self._new_passwords: dict[SecretQuestion, Secret] = {}
+        """The new passwords that were typed, and not refused."""
         self._busy = False
         self._refused_logins = 0
         self._build()
@@ -233,21 +238,16 @@ class ConfirmWindow(Window[Plan | None]):
                 self._reasons.setdefault(name, self._field(name, "empty: check again"))
         self._typed = self._field(f"confirm {self._deleted_name}")
         self._typed.id = "typed"
-        self._passwords = PasswordFields(self._offer.questions, self._saved_inputs)
+        known_questions = [question for question in offer.questions if not question.is_new]
+        self._passwords = PasswordFields(known_questions, self._saved_inputs)
         title = capital(self._wording.with_cluster_name(plan.title))
-        frame_class = ""
-        if self._deleted_name:
-            self._apply = Button(_verb_of(title), "error", id="apply", compact=True)
-            frame_class = "-grave"
-        else:
-            self._apply = Button("Apply", "primary", id="apply", compact=True)
+        self._verb = _verb_of(title) if self._deleted_name else "Apply"
+        self._apply = Button(self._apply_label, "error" if self._deleted_name else "primary", id="apply", compact=True)
         if plan.cluster_id and plan.cluster_id not in plan.title and plan.noun != "cluster up":
             title += f" in {self._offer.cluster_name or plan.cluster_id}"
         elif plan.noun == "key" and not plan.cluster_id and plan.subject not in ("", *plan.title.split()):
             title += f" on {plan.subject}"
-        if self._where:
-            title = f"{title} ({self._where})"
-        self._frame = Frame(title, (), frame_class)
+        self._frame = Frame(title, (), "-grave" if self._deleted_name else "", where=self._where)
         self._frame.set_class(has_phases(plan) and not self._is_refused, "-phased")
         self._failed = _failed_checks(plan)
         self._refusal = Refusal([check for check in self._failed if not check.met], offer.fixes)
@@ -255,6 +255,15 @@ class ConfirmWindow(Window[Plan | None]):
         self._verdict = Static(id="verdict")
         self._status = Detail()
         self._permissions = _text_pane(self._permission_lines)
+
+    @property
+    def _open_questions(self) -> list[SecretQuestion]:
+        """The new passwords that are still to be typed."""
+        return [new for new in self._offer.questions if new.is_new and new not in self._new_passwords]
+
+    @property
+    def _apply_label(self) -> str:
+        return "Continue" if self._open_questions else self._verb
 
     def _field(self, name: str, placeholder: str = "") -> Input:
         return Input(
@@ -319,7 +328,8 @@ class ConfirmWindow(Window[Plan | None]):
 
         def plan_lines(width: int) -> Iterator[Spans]:
             rows = numbered_rows(plan)
-            yield from plan_text.step_lines(rows, plan_text.number_labels(rows), width, self._done)
+            merged_rows = merge_alike_rows(rows, self._done)
+            yield from plan_text.step_lines(merged_rows, plan_text.number_labels(rows, merged_rows), width, self._done)
             yield from self._effect_lines(plan, width)
             yield from plan_text.cost_lines(plan, width)
             yield from plan_text.warning_lines(plan.warnings, width)
@@ -337,7 +347,8 @@ class ConfirmWindow(Window[Plan | None]):
                 yield self._clients_box()
             buttons = [Button("Cancel", id="cancel", compact=True)]
             if self._can_apply:
-                buttons.append(Button("Waive", id="waive", compact=True))
+                buttons.append(Button("w Waive", id="waive", compact=True))
+                buttons[-1].can_focus = False  # so that no Enter can press it
             else:
                 yield Static(content([self._cannot_apply_line()]))
             yield from (self._status, button_row(*buttons))
@@ -360,10 +371,13 @@ class ConfirmWindow(Window[Plan | None]):
             return [plan_text.heading("What happens"), *plan_text.phase_lines(phases, self._done, columns, width)]
 
         phases = rows_by_phase(plan)
-        rows = numbered_rows(plan)
         yield _text_pane(lines)
+        yield self._every_step(plan)
+
+    def _every_step(self, plan: Plan) -> Collapsible:
+        rows = numbered_rows(plan)
         steps = _text_pane(partial(plan_text.step_lines, rows, plan_text.number_labels(rows), done=self._done))
-        yield _collapsible("Every step", steps)
+        return _collapsible("Every step", steps)
 
     def _compose_steps(self, plan: Plan, *, summed_up: bool) -> Iterator[Widget]:
         """Yield the list of steps. Irreversible steps get two panes, of which CSS shows one.
@@ -374,14 +388,17 @@ class ConfirmWindow(Window[Plan | None]):
         done = self._done
         rows = numbered_rows(plan)
         yield _text_pane(lambda _: [plan_text.heading("What happens")])
-        labels = plan_text.number_labels(rows)
-        for is_final, group in groupby(rows, lambda row: plan_text.is_final(row, done)):
+        merged_rows = merge_alike_rows(rows, done)
+        labels = plan_text.number_labels(rows, merged_rows)
+        for is_final, group in groupby(merged_rows, lambda row: plan_text.is_final(row, done)):
             lines = partial(plan_text.step_lines, list(group), labels, done=done)
             if is_final:
                 yield _text_pane(partial(lines, summed_up=summed_up), "-bad unless-pinned")
                 yield _text_pane(partial(lines, summed_up=True), "-bad if-pinned")
             else:
                 yield _text_pane(lines)
+        if len(merged_rows) < len(rows):
+            yield self._every_step(plan)
 
     def _compose_effects(self, plan: Plan) -> Iterator[Widget]:
         """Yield the plan's effects, cost and warnings; nothing if it has none.
@@ -466,7 +483,10 @@ class ConfirmWindow(Window[Plan | None]):
             words = ("Type ", TextRole.PLAIN), (self._text_to_type, TextRole.WARN), (" to confirm", TextRole.PLAIN)
             yield HorizontalGroup(Static(content([words])), self._typed, self._verdict, id="confirmation")
         yield from self._passwords.rows()
-        yield from (self._status, button_row(cancel, self._apply))
+        next_step = None
+        if count := len(self._open_questions):
+            next_step = Static(content([((f"Next you type {pluralize(count, 'new password')}.", TextRole.MUTED),)]))
+        yield from (self._status, button_row(cancel, self._apply, keys=next_step))
 
     def _cannot_apply_line(self) -> Spans:
         """Say why the plan cannot be applied."""
@@ -543,7 +563,7 @@ class ConfirmWindow(Window[Plan | None]):
         if self._busy:
             return
         if self._is_refused and self._can_apply:
-            self._show_message(Mark.ATTENTION, "To type a reason, press enter first")
+            self._show_message(Mark.ATTENTION, "To type a reason, press w first")
         elif self.query(Input):
             self._show_message(Mark.ATTENTION, "The cursor is in no field; tab leads back to one")
 
@@ -579,7 +599,8 @@ class ConfirmWindow(Window[Plan | None]):
         else:
             self._show_message(Mark.ATTENTION, "There is no command to copy")
 
-    async def begin_waiving(self) -> None:
+    @on(Button.Pressed, "#waive")
+    async def action_waive(self) -> None:
         """Turn a refusal into the plan, with every failed check and the fields for their reasons."""
         if self._is_refused and self._can_apply and not self._busy:
             self._is_waiving = True
@@ -615,14 +636,14 @@ class ConfirmWindow(Window[Plan | None]):
 
     def _update_key_hints(self) -> None:
         keys = []
-        verb = "waive" if self._is_refused else str(self._apply.label).lower()
+        verb = str(self._apply.label).lower()
         enter_applies = not (is_details(self.focused) or (self.focused and self.focused.id in ("cancel", "clients")))
         if is_details(self.focused):
             keys.append("enter open")
-        if self._can_apply and not enter_applies:
-            keys.append(f"^j {verb}")
+        if self._can_apply and self._is_refused:
+            keys.append("w waive")
         elif self._can_apply:
-            keys.append("enter waive" if self._is_refused else f"enter/^j {verb}")
+            keys.append(f"enter/^j {verb}" if enter_applies else f"^j {verb}")
         if self._failed and self._actions and self._actions.check_again:
             keys.append("r check again" if self._takes_letters else "^r check again")
         if self._frame.show_vertical_scrollbar:
@@ -643,7 +664,7 @@ class ConfirmWindow(Window[Plan | None]):
             self._failed_pane.update()
         if self._failed or self._reasons:
             self._permissions.update()
-        self._verdict.update(content([self._typing_note()]), layout=False)
+        self._verdict.update(content([self._typing_note()]))
         self._apply.disabled = bool(self.plan.unmet) or not self._matches
         if self.is_mounted:
             self._update_key_hints()
@@ -684,7 +705,7 @@ class ConfirmWindow(Window[Plan | None]):
         else:
             await self.action_apply()
 
-    @on(Button.Pressed, "#apply, #waive")
+    @on(Button.Pressed, "#apply")
     async def action_apply(self) -> None:
         """Apply the plan, go to what is missing, or say that it cannot be applied.
 
@@ -696,8 +717,7 @@ class ConfirmWindow(Window[Plan | None]):
             self._show_message(Mark.ATTENTION, "Not applied; esc closes the plan")
             return
         if self._is_refused:
-            if self.is_answered():  # the key that has sent the form must not lead into a waiver
-                await self.begin_waiving()
+            self._show_message(Mark.ATTENTION, "Not applied: a safety check has failed. Fix it, or press esc")
             return
         if missing := self.unfilled_fields():
             self._focus_unfilled_field(missing[0])
@@ -705,9 +725,22 @@ class ConfirmWindow(Window[Plan | None]):
             self._show_message(
                 Mark.ATTENTION, "Not applied: the plan had only just appeared. Read it, then press enter"
             )
-        elif question := self._passwords.mistyped:
-            self._passwords.clear(question)
-            self._show_message(Mark.BAD, f"The two entries of the {question.prompt} differ")
+        else:
+            self._apply_with_passwords()
+
+    def _apply_with_passwords(self, complaint: str = "") -> None:
+        """Ask for the new passwords that are missing; once all are there, test them and close with the plan."""
+
+        def go_on(answers: dict[SecretQuestion, Secret] | None) -> None:
+            self._new_passwords.update(answers or {})
+            self._apply.label = self._apply_label
+            self._update_key_hints()
+            if answers:
+                self._apply_with_passwords()
+
+        if questions := self._open_questions:
+            window = NewPasswordWindow(questions, where=self._where, verb=self._verb, complaint=complaint)
+            self.app.push_screen(window, go_on)
         elif self._actions and self._offer.questions:
             self._run_unless_busy(partial(self._apply_if_accepted, self._actions, self.plan))
         else:
@@ -729,15 +762,22 @@ class ConfirmWindow(Window[Plan | None]):
         something could not be reached.
         """
         self._show_message(Mark.PENDING, "Checking what you typed; nothing is changed yet")
-        refusal = await actions.accept(self._passwords.answers)
+        answers = self._passwords.answers | self._new_passwords
+        refusal = await actions.accept({question: answers[question] for question in self._offer.questions})
         if refusal is None:
             if self.is_active:
                 self.dismiss(plan)
             return
-        if not isinstance(refusal.error, Unreachable):
-            self._passwords.clear(refusal.question)
         self._refused_logins += isinstance(refusal.error, PinRefused)
-        self._show_message(Mark.BAD, capital(self._wording.text(refusal_text(refusal, self._refused_logins))))
+        complaint = capital(self._wording.text(refusal_text(refusal, self._refused_logins)))
+        self._show_message(Mark.BAD, complaint)
+        if isinstance(refusal.error, Unreachable):
+            return
+        if not refusal.question.is_new:
+            self._passwords.clear(refusal.question)
+        elif self.is_active:
+            del self._new_passwords[refusal.question]
+            self._apply_with_passwords(complaint)
 
     def action_fix(self) -> None:
         """Run the fix of a failed check, and check the plan again."""

@@ -1,4 +1,4 @@
-"""The password inputs of `ConfirmWindow`, which asks for all passwords that a plan needs before it starts.
+"""The password inputs of the windows that ask for all passwords that a plan needs before it starts.
 
 Each `SecretQuestion` stands for one password. A new password is typed twice, because no login can test it.
 """
@@ -12,7 +12,6 @@ from textual.widgets import Input, Static
 
 from hsmctl.app.plan_secrets import SecretQuestion
 from hsmctl.base.secret import Secret
-from hsmctl.base.text_format import shorten
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.column import wrap_text
 from hsmctl.screens.widgets.glyph import TextRole, content
@@ -37,7 +36,7 @@ class PasswordFields:
 
     def rows(self) -> Iterator[HorizontalGroup]:
         """Yield a row for each question."""
-        labels = {question: _label_lines(question) for question in self._fields}
+        labels = {question: wrap_text(capital(question.prompt), _LONGEST_LABEL) for question in self._fields}
         width = max((len(line) for lines in labels.values() for line in lines), default=0)
         for question, fields in self._fields.items():
             label = Static(content([((line.ljust(width), TextRole.PLAIN),) for line in labels[question]]))
@@ -64,10 +63,3 @@ class PasswordFields:
         for field in self._fields[question]:
             field.value = ""
         self._fields[question][0].focus(scroll_visible=False)
-
-
-def _label_lines(question: SecretQuestion) -> Sequence[str]:
-    """Return a question's label. One that names a cluster is wrapped, so that the name is not cut off."""
-    if question.prompt.cluster:
-        return wrap_text(capital(question.prompt), _LONGEST_LABEL)
-    return [shorten(capital(question.prompt), _LONGEST_LABEL)]

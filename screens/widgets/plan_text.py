@@ -45,14 +45,22 @@ def is_final(row: PlanRow, done: Collection[int]) -> bool:
     return row.step.effect is Effect.DESTROY and row.step_numbers[0] not in done
 
 
-def number_labels(rows: Iterable[PlanRow]) -> dict[int, str]:
-    """Return each row's label, keyed by its first step: its number, or a dot if the row above has the same."""
+def number_labels(rows: Sequence[PlanRow], merged_rows: Sequence[PlanRow] = ()) -> dict[int, str]:
+    """Return each row's label, keyed by its first step: its number, or a dot if the row above has the same.
+
+    Args:
+        merged_rows: The same rows with alike ones merged. These are labelled instead, with a range of numbers.
+    """
+    numbers = {step_number: row.number for row in rows for step_number in row.step_numbers}
     labels = {}
     previous = 0
-    for row in rows:
-        labels[row.step_numbers[0]] = " · " if row.number == previous else f"{row.number:>2} "
-        previous = row.number
-    return labels
+    for row in merged_rows or rows:
+        last = max(numbers[step_number] for step_number in row.step_numbers)
+        label = str(row.number) if last == row.number else f"{row.number}–{last}"
+        labels[row.step_numbers[0]] = "·" if last == previous else label
+        previous = last
+    width = max(2, *map(len, labels.values())) if labels else 0
+    return {step_number: f"{label:>{width}} " for step_number, label in labels.items()}
 
 
 def step_lines(
