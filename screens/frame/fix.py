@@ -28,6 +28,7 @@ from hsmctl.screens.state.words.setting_advice import SET, adds_client_host
 from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole
+from hsmctl.screens.widgets.repair_text import early_title
 from hsmctl.screens.widgets.window import StepWindow, TextWindow
 from hsmctl.sync.rules.evidence.cluster_evidence import StepAction
 
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.frame.command_runner import CommandRunner
     from hsmctl.screens.frame.data_screen import DataScreen
     from hsmctl.status.rules.problem import Problem
+    from hsmctl.sync.rules.advice.repair_checklist import Repair
 
 _TITLES: Mapping[str, str] = {
     "sync hold set": "Block deletions",
@@ -122,11 +124,18 @@ def step_action(fix: Fix) -> FixAction:
     return fix_action(fix) or FixAction(_SHOW, copied=str(fix), says=str(fix))
 
 
+def due_fix(repair: Repair) -> Fix:
+    """Return a repair's due step, titled with what `f` does now. That of a wait names a later moment."""
+    if title := early_title(repair):
+        return replace(repair.due.fix, title=title)
+    return repair.due.fix
+
+
 def problem_action(problem: Problem) -> FixAction | None:
     """Return the action for the next step that `hsmctl status` prints; None if there is only to wait."""
     repair = problem.remedy.repair
     # A repair is a checklist of several steps, and `due` is the one to take now.
-    fix = repair.due.fix if repair else problem.next_step
+    fix = due_fix(repair) if repair else problem.next_step
     if action := fix_action(fix):
         if (
             repair

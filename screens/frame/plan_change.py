@@ -384,7 +384,8 @@ async def changes_allowed(session: ContextSession, window: WaitWindow) -> bool:
 def _start_in_background(
     app: SessionApp, change: Coroutine[None, None, RunningChange], awaited: asyncio.Future[RunningChange] | None = None
 ) -> None:
-    """Apply a change in the background, whatever screen is shown."""
+    """Apply a change in the background, whatever screen is shown. The messages about earlier ones leave."""
+    app.clear_notifications()
     applying = app.run_worker(_show_result(app, change, awaited), group=_OPERATIONS)
     allow_asking("continue the plan that you applied", applying)
 

@@ -163,7 +163,7 @@ def _is_successor(problem: Problem, earlier: Problem) -> bool:
 def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
     """Return the line with a problem's current step and its keys; `opens` adds enter, if there is room."""
     from hsmctl.screens.frame.fix import problem_action
-    from hsmctl.screens.widgets.repair_text import RUNNING
+    from hsmctl.screens.widgets.repair_text import RUNNING, early_title
 
     repair = problem.remedy.repair
     line: Spans = (("   ", TextRole.PLAIN),)
@@ -176,6 +176,8 @@ def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
             title = cut_text(title, width - sum(len(text) for text, _ in (*line, *RUNNING)) - 4)
         line += ((f"{title}  ", TextRole.PLAIN), *RUNNING, ("  ", TextRole.PLAIN))
     elif fix:
+        if repair and early_title(repair):
+            line += ((f"{repair.due.title}  ", TextRole.PLAIN),)
         line += keycap("f", fix.title)
     details = keycap("enter", "All steps" if repair and repair.progress else "Details")
     if opens and (not width or sum(len(text) for text, _ in (*line, *details)) <= width):

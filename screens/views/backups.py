@@ -88,7 +88,7 @@ class BackupsScreen(ClusterBaseScreen):
     """The backups of one cluster, newest first."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *FORMS, *REPORTS, CHECK)
-    split = "-beside"
+    split = "-beside -fitted"
     own: OwnData[Sequence[Backup]]
     """Loads the backups in the background, and fills the table and the verdict with them."""
 

@@ -24,6 +24,7 @@ _SHORTEST_ID = 8
 _LONGEST_WORD = 24
 """Longest word that is dropped rather than cut in half; ids are shorter."""
 _SHORTEST_LINE = 10
+_FOLD_INDENT = 2
 _OPTION = re.compile(r"(?<!\S)(--[\w-]+|-[a-z]) (?!-)")
 _OPTION_SPACE = "\uffff"
 """Stands for the space between an option and its value while a text is wrapped."""
@@ -138,6 +139,34 @@ def wrap_spans(spans: Spans, width: int, most: int | None = None) -> Iterator[Sp
     first, *more = lines
     yield *lead, (indent + first, role)
     yield from (((" " * margin, TextRole.PLAIN), (line, role)) for line in more)
+
+
+def fold_spans(spans: Spans, width: int) -> list[Spans]:
+    """Break a line that is too wide between its words, whatever their styles. Further lines are indented."""
+    text = "".join(part for part, _ in spans).rstrip()
+    if cell_len(text) <= width:
+        return [spans]
+    indent = len(text) - len(text.lstrip())
+    margin = min(indent + _FOLD_INDENT, width // 2)
+    lines: list[Spans] = []
+    start = 0
+    while start < len(text):
+        lead: Spans = ((" " * margin, TextRole.PLAIN),) if start else ()
+        end = start + max(1, width - margin if start else width)
+        if end < len(text) and (space := text.rfind(" ", max(start, indent) + 1, end + 1)) > 0:
+            end = space
+        lines.append((*lead, *_slice_spans(spans, start, end)))
+        start = len(text) - len(text[end:].lstrip())
+    return lines
+
+
+def _slice_spans(spans: Spans, start: int, end: int) -> Iterator[Span]:
+    """Yield the characters from `start` to `end` with their styles."""
+    offset = 0
+    for text, role in spans:
+        if part := text[max(0, start - offset) : max(0, end - offset)]:
+            yield part, role
+        offset += len(text)
 
 
 def merge_spans(spans: Iterable[Span]) -> Iterator[Span]:

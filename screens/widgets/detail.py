@@ -17,7 +17,7 @@ from textual.strip import Strip
 from textual.widget import Widget
 
 from hsmctl.base.text_format import pluralize
-from hsmctl.screens.widgets.column import fit_spans, wrap_text
+from hsmctl.screens.widgets.column import fit_spans, fold_spans, wrap_text
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content, needed_filters
 from hsmctl.screens.widgets.span_painter import SpanPainter
 
@@ -83,7 +83,7 @@ class Detail(Widget):
 
     def _visible(self, size: Size) -> Sequence[Spans]:
         """Return the lines that fit. If the pane has scroll keys and overflows, its last line is a scroll hint."""
-        lines = tuple(self._lines(size))
+        lines = _use_room(tuple(self._lines(size)), size)
         keys = self.scroll_keys if len(lines) > size.height > 1 else None
         room = size.height
         if keys:
@@ -116,7 +116,9 @@ class Detail(Widget):
 
     def _line_count(self, width: int) -> int:
         """Return the number of lines at this width."""
-        return len(list(self._lines(Size(width, _AUTO_HEIGHT_LINES))))
+        room = Size(width, _AUTO_HEIGHT_LINES)
+        lines = tuple(self._lines(room))
+        return max(len(lines), len(_use_room(lines, room)))
 
     def render(self) -> Content:
         """Return all lines."""
@@ -150,6 +152,28 @@ class Detail(Widget):
         changed = [y for y, (old_line, new_line) in enumerate(line_pairs) if old_line != new_line]
         if changed:
             self.refresh(*(Region(0, y, self.size.width, 1) for y in changed))
+
+
+def _use_room(lines: Sequence[Spans], room: Size) -> Sequence[Spans]:
+    """Return the lines so that none is cut while a row of the pane is empty.
+
+    A line that is too wide is folded, as far as there are rows for that. Blank lines give way to text, the last first.
+    """
+    spare = room.height - sum(map(_has_text, lines))
+    fitted: list[Spans] = []
+    for line in lines:
+        parts = fold_spans(line, room.width) if room.width and spare > 0 else [line]
+        if len(parts) - 1 > max(0, spare):
+            parts = [line]
+        spare -= len(parts) - 1
+        fitted += parts
+    blank_indexes = [index for index, line in enumerate(fitted) if not _has_text(line)]
+    needless = set(blank_indexes[max(0, spare) :])
+    return [line for index, line in enumerate(fitted) if index not in needless]
+
+
+def _has_text(line: Spans) -> bool:
+    return any(text.strip() for text, _ in line)
 
 
 def note_lines(sign: Span, text: str, width: int = 10_000) -> list[Spans]:

@@ -158,7 +158,7 @@ def problem_lines(problems: Iterable[Problem], width: int, *, with_command: bool
             for says in dict.fromkeys(part.says for part in problem.consequences):
                 lines += muted_lines(f"Also, {says}", width - 1, 3)
         if problem.remedy.repair and problem.remedy.repair.progress:
-            lines += [(), *repair_lines(problem.remedy.repair, Size(width - 1, 0))]
+            lines += [(), *repair_lines(problem.remedy.repair, Size(width - 1, 0), in_full=True)]
         else:
             if step := next_step_text(problem) if with_command else problem.next_step.says:
                 lines += wrap_spans((("   next  ", TextRole.MUTED), (step, TextRole.ACCENT)), width - 1)

@@ -17,7 +17,7 @@ from hsmctl.screens.state.facts.step_counter import counted_steps, current_step
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.column import align_left_and_right, cut_text, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, sign
 from hsmctl.screens.widgets.header import KeyLine
 
 _MOST_LINES = 2
@@ -45,7 +45,9 @@ class OperationStrip(Detail):
 
 
 def strip_lines(runs: Sequence[RunningChange], commands: Sequence[str], now: datetime, width: int) -> list[Spans]:
-    """Return what is running, in two lines at most."""
+    """Return what is running, in two lines at most. A single operation is never cut."""
+    if len(runs) == 1 and not commands:
+        return _whole_progress_lines(runs[0], now, width)
     lines = [progress_line(run, now, width) for run in runs]
     lines += [
         (sign(Mark.PENDING), (f" {capital(title)}", TextRole.STRONG), ("  no answer yet", TextRole.MUTED))
@@ -57,8 +59,28 @@ def strip_lines(runs: Sequence[RunningChange], commands: Sequence[str], now: dat
     return lines
 
 
+def _whole_progress_lines(run: RunningChange, now: datetime, width: int) -> list[Spans]:
+    """Return the line of `progress_line`, or if that would be cut, the step below the title."""
+    title = capital(run.title)
+    count, step_text, times = _progress_parts(run, now)
+    if len(f"● {title}{count}{step_text}  {times[0]}") <= width:
+        return [progress_line(run, now, width)]
+    first, *more = wrap_spans((sign(Mark.PENDING), (f" {title}", TextRole.STRONG)), width - len(times[0]) - 2)
+    step_lines = wrap_spans(((count + step_text, TextRole.PLAIN),), width)
+    return [align_left_and_right(first, (times,), width), *more, *step_lines]
+
+
 def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
-    """Return an operation's title, its current step, and that step's elapsed and usual time.
+    """Return an operation's title, its current step, and that step's elapsed and usual time."""
+    count, step_text, times = _progress_parts(run, now)
+    room = width - len("● ") - len(count) - len(times[0]) - 2
+    title = cut_text(capital(run.title), max(_MIN_TITLE_WIDTH, min(room, _USUAL_TITLE_WIDTH), room - len(step_text)))
+    left = sign(Mark.PENDING), (f" {title}", TextRole.STRONG), (count, TextRole.PLAIN), (step_text, TextRole.MUTED)
+    return align_left_and_right(left, (times,), width)
+
+
+def _progress_parts(run: RunningChange, now: datetime) -> tuple[str, str, Span]:
+    """Return the position in an operation, the text of its current step, and that step's times.
 
     While the step waits for quorum approvals (`approval_request`), its last progress message replaces the position and
     the step's title. While its safety checks wait, that is said instead of the title.
@@ -79,7 +101,4 @@ def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
     if run.approval_request:  # its progress names those who have signed
         count = "  " + run.messages[-1][1]
         step_text = ""
-    room = width - len("● ") - len(count) - len(times) - 2
-    title = cut_text(capital(run.title), max(_MIN_TITLE_WIDTH, min(room, _USUAL_TITLE_WIDTH), room - len(step_text)))
-    left = sign(Mark.PENDING), (f" {title}", TextRole.STRONG), (count, TextRole.PLAIN), (step_text, TextRole.MUTED)
-    return align_left_and_right(left, ((times, times_role),), width)
+    return count, step_text, (times, times_role)

@@ -13,21 +13,33 @@ from hsmctl.base.marks import Mark
 from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.tinted import tinted
+from hsmctl.sync.rules.advice.next_steps import OUR_ADVICE
 from hsmctl.sync.rules.advice.problem_end import is_dismissal
 from hsmctl.sync.rules.advice.repair_checklist import FinishedRepair, Repair
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 
 RUNNING = sign(Mark.PENDING), (" running ", TextRole.ACCENT)
+_WHOSE_ADVICE = "Replacing the HSM is hsmctl's advice. AWS documents no repair for a key that one HSM lacks."
 
 
-def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
+def early_title(repair: Repair) -> str:
+    """Return what `f` does while the due step is to wait for a later check; empty for any other step."""
+    return "Check now" if repair.due.action is StepAction.WAIT and repair.due_command_is("sync check") else ""
+
+
+def repair_lines(repair: Repair, room: Size, caution: str = "", *, in_full: bool = False) -> list[Spans]:
     """Return the checklist, the `caution` (what must not be done), and the notes and keys of the current step.
 
     A height of 0 means no limit. If not everything fits, the other rows get one line each, or else only the current one
     is shown. Neither `f` nor `Y` is offered while AWS is creating or deleting an HSM for the step (`is_running`).
+
+    Args:
+        in_full: Whether to say whose advice the repair is. Beside the key, that would read as a warning against it.
     """
     due = repair.due
-    notes = [due.says]
+    notes = [due.says.removeprefix(OUR_ADVICE).lstrip()]
+    if in_full and due.says.startswith(OUR_ADVICE):
+        notes.append(_WHOSE_ADVICE)
     keys: list[Spans] = []
     is_choice = due.action is not StepAction.HOLD  # the steps beside a hold are not taken instead of it
     for other in repair.alternatives:
@@ -93,6 +105,8 @@ def _step_lines(repair: Repair, position: int, width: int, *, wraps: bool = Fals
         right: Spans = ()
         if repair.is_running:
             right = RUNNING
+        elif early_title(repair):
+            right = keycap("f", early_title(repair))
         elif repair.due.command:
             right = ((" f ", TextRole.KEYCAP),)
         spans = SPACE, ("●", TextRole.HEADING), (label, TextRole.STRONG), (title, TextRole.STRONG)

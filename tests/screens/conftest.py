@@ -11,6 +11,8 @@ from support.screens.idle import wait_only_for_work
 from textual._compositor import Compositor
 from textual.widgets import Input
 
+from hsmctl.screens.widgets.base_app import BaseApp
+
 _render_update = Compositor.render_update
 _FRAME_SECONDS = textual.screen.UPDATE_PERIOD
 
@@ -52,6 +54,12 @@ def _drawn_when_read(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(Compositor, "render_update", render_update)
     monkeypatch.setattr(textual.screen, "UPDATE_PERIOD", 0.5)
+
+
+@pytest.fixture
+def form_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let forms show their shell command, as they do after ^l."""
+    monkeypatch.setattr(BaseApp, "shows_form_commands", True)
 
 
 @pytest.fixture

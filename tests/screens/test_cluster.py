@@ -48,6 +48,7 @@ async def test_what_happened_lately_stands_at_the_cluster_with_what_could_not_be
         await stage.sees_line("? Could not read audit log")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_the_selected_backup_fills_in_the_form() -> None:
     async with opened(size=(120, 40)) as stage:
         await stage.enter("arm")

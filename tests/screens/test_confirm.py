@@ -31,7 +31,7 @@ LONG = Plan(
         Step(
             action=ClusterAction.WRITE_SECRET, says=f"put the password into file /tmp/{'deep/' * 7}admin.pw and read it"
         ),
-        *(Step(action=ClusterAction.WAIT_COUNTS, says=f"wait for HSM {number}") for number in range(30)),
+        *(Step(action=f"wait-{number}", says=f"wait for HSM {number}") for number in range(30)),
     ),
 )
 

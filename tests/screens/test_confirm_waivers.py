@@ -41,10 +41,10 @@ async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps
         await _adding(stage)
         await stage.sees_line("× An HSM is degraded")
         await stage.sees_line("Next: wait", "or waive it with a reason")
-        await stage.sees("enter waive")
+        await stage.sees("w waive")
         assert stage.app.focused is None
         assert not stage.app.screen.query("Input, #apply")
-        await stage.pilot.press("enter", *"maintenance", "space", *"4711")
+        await stage.pilot.press("w", *"maintenance", "space", *"4711")
         await stage.sees_line("▲ An HSM is degraded")
         await stage.sees("Waived: maintenance 4711")
         await stage.pilot.press("enter")
@@ -68,7 +68,7 @@ async def test_a_resume_shows_the_check_that_fails_today_and_takes_its_reason(tm
         await stage.pilot.press("f")
         await stage.sees_line("× An HSM is degraded")
         assert not stage.app.screen.query("#apply")
-        await stage.pilot.press("enter", *"known", "enter")
+        await stage.pilot.press("w", *"known", "enter")
         await stage.settle()
     assert len(world.plane.held[CLUSTER].hsms) == 4
 
@@ -96,7 +96,7 @@ async def test_without_a_reason_or_with_blanks_nothing_starts(tmp_path: Path) ->
     world, connection = _degraded(tmp_path)
     async with staged(connection, (80, 24)) as stage:
         await _adding(stage)
-        await stage.pilot.press("enter")
+        await stage.pilot.press("w")
         await stage.sees("Reason to allow a degraded HSM")
         await stage.pilot.press("space", "space", "enter")
         assert _apply(stage).disabled
@@ -127,7 +127,7 @@ async def test_what_cannot_be_undone_takes_the_reason_and_the_end_of_the_id(tmp_
     answers: list[Plan | None] = []
     async with staged(connection, (100, 40)) as stage:
         await stage.app.push_screen(ConfirmWindow(plan), answers.append)
-        await stage.pilot.press("enter")
+        await stage.pilot.press("w")
         await stage.sees("Type aaaaaa to confirm", "the end of hsm-aaaaaaaaaaa")
         await stage.pilot.press(*"because", "enter", *"aaaaaa")
         await stage.sees("Waived: because")
@@ -147,7 +147,7 @@ async def test_a_possible_last_copy_asks_for_a_reason_of_its_own(tmp_path: Path)
         await stage.enter("arm")
         await stage.enter("remove")
         await stage.sees("may hold the last copy")
-        await stage.pilot.press("enter")
+        await stage.pilot.press("w")
         await stage.sees("may hold the last copy", "Reason to risk the last copy")
         assert _apply(stage).disabled
 
@@ -206,7 +206,7 @@ async def _adding(stage: Stage) -> None:
     await stage.press("enter")
     await stage.enter("arm")
     await stage.enter("add")
-    await stage.sees("enter waive")
+    await stage.sees("w waive")
 
 
 def _apply(stage: Stage) -> Button:

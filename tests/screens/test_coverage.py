@@ -183,6 +183,7 @@ async def test_keys_are_used_only_by_the_check_that_asks_for_it() -> None:
         assert not stage.app.screen.check.report.uses
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_the_selected_key_is_the_one_whose_problem_is_dismissed(tmp_path: Path) -> None:
     async with staged(lacking_a_key().hsmctl(PROD, folder=tmp_path), every=NEVER) as stage:
         await stage.enter("arm")

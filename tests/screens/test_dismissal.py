@@ -18,6 +18,7 @@ TWO_DAYS = 2 * 86_400
 CONDITION = "Only if nothing uses the refused"
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_the_list_of_problems_and_the_checklist_show_it_with_its_condition(tmp_path):
     world = healthy()
     world.consoles.cluster.gate = FileBreaker(tmp_path, world.clock).gate

@@ -120,6 +120,7 @@ async def fill_and_submit(stage, situation):
 
 
 @pytest.mark.parametrize("is_own", [True, pytest.param(False, marks=pytest.mark.slow)], ids=["own", "generated"])
+@pytest.mark.usefixtures("form_commands")
 async def test_every_form_runs_what_it_shows(is_own, monkeypatch, tmp_path):
     ran = []
 
@@ -180,6 +181,7 @@ def test_the_command_line_names_the_region_in_use():
     assert context_options(context) == ("-c", "prod", "--region", "eu-west-1")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_the_command_line_has_the_reason_for_changing_a_protected_context(monkeypatch):
     ran = []
     may_end = threading.Event()

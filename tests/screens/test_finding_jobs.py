@@ -32,6 +32,7 @@ async def test_the_menu_and_the_line_find_it_from_the_overview(words, need, tmp_
         await stage.sees(need)
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_a_restore_test_asks_for_no_second_manifest(tmp_path):
     connection = World().hsmctl(folder=tmp_path)
     folder = connection.use(Manifests).folder / CLUSTER

@@ -84,6 +84,7 @@ async def test_every_fix_is_understood() -> None:
         assert "run it in a shell" in why_refused(endless, screen)
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_a_command_that_no_screen_declares_opens_filled_in() -> None:
     async with opened(size=(120, 40)) as stage:
         await stage.press("enter", "2")
@@ -117,6 +118,7 @@ def test_only_the_command_of_a_sentence_is_opened_or_copied(advice, line, copied
     assert action.copied == copied
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_the_condition_of_a_command_is_read_before_its_form_opens() -> None:
     action = step_action(Fix.from_hint("correct the PIN, then run " + parsed("login reset bob")))
     async with opened() as stage:

@@ -13,6 +13,7 @@ from support.screens.stage import NEVER, staged
 from support.world_faults import FAULTS, WITHOUT_EFFECT, allow_new_hsms, healthy
 from textual.screen import ModalScreen
 
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.wait_window import WaitWindow
 
 pytestmark = pytest.mark.extended
@@ -65,7 +66,8 @@ async def press_fix(stage):
         if isinstance(app.screen, WaitWindow):
             return ""
         if isinstance(app.screen, ModalScreen):
-            return next((str(part.border_title) for part in app.screen.query("*") if part.border_title), "")
+            title = next((str(part.border_title) for part in app.screen.query("*") if part.border_title), "")
+            return title.partition(" · ")[2] if isinstance(app.screen, ConfirmWindow) else title
         if stage.noun != "overview":
             return f"the screen {stage.noun}"
         return next(iter(begun), "")

@@ -95,6 +95,7 @@ async def test_the_word_that_is_chosen_can_be_read_in_every_theme(tmp_path: Path
 
 
 @pytest.mark.usefixtures("every_frame")
+@pytest.mark.usefixtures("form_commands")
 async def test_the_screen_behind_a_form_follows_a_resize() -> None:
     async with _at_keys(World()) as stage:
         screen = stage.app.screen
@@ -115,6 +116,7 @@ async def test_nothing_is_made_before_arming() -> None:
             await stage.pilot.press("escape")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_a_key_is_made_with_what_was_corrected() -> None:
     world = World()
     async with _at_keys(world) as stage:
@@ -132,6 +134,7 @@ async def test_a_key_is_made_with_what_was_corrected() -> None:
         await stage.sees("6 secret keys", "brand-new")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_the_choices_follow_the_cluster_and_the_type() -> None:
     async with _at_keys(World()) as stage:
         await stage.enter("generate")
@@ -145,6 +148,7 @@ async def test_the_choices_follow_the_cluster_and_the_type() -> None:
         await stage.sees_line("$ hsmctl", "generate ec", "--for tls")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_keys_that_are_typed_ahead_go_where_they_were_meant() -> None:
     async with _at_keys(World()) as stage:
         for key in (":", *"generate", "enter", "q", "down", "r", "down", "right"):
@@ -205,6 +209,7 @@ async def test_all_that_a_filter_keeps_is_marked_and_again_none() -> None:
         await stage.misses("marked")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_a_label_that_looks_like_markup_or_an_option_is_a_label_in_a_form() -> None:
     async with _at_keys(World([aes("[/x] --all")])) as stage:
         await stage.enter("rename")
@@ -214,6 +219,7 @@ async def test_a_label_that_looks_like_markup_or_an_option_is_a_label_in_a_form(
         await stage.sees("Delete [/x] --all", "What happens")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_what_uses_a_key_needs_no_arming_and_says_what_the_command_says(tmp_path: Path) -> None:
     file = tmp_path / "message"
     file.write_text("words")

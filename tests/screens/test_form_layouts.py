@@ -98,7 +98,7 @@ def test_a_restore_can_bring_a_new_client_host_of_its_own() -> None:
 def test_a_new_cluster_says_where_its_password_goes_and_costs_no_further_hsms() -> None:
     situation = _situation("cluster up", replace(ORDINARY, passwords={}, hardware_roots=(Path("roots"),)))
     form, _ = _filled_in(situation, name="pay", ca="new")
-    assert "Save admin password" in _usual(form)
+    assert {"Admin's password", "Place"} <= set(_usual(form))
     assert form.note.startswith("Cost: 2 HSMs")
 
 

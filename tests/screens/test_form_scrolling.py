@@ -23,6 +23,7 @@ async def test_the_field_with_the_cursor_is_never_behind_the_help_and_the_button
         assert stage.app.focused.region.bottom <= stage.app.screen.query_one(".foot").region.y
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_a_long_command_line_scrolls_to_its_end_and_leaves_the_field_in_sight() -> None:
     reason = Field(name="reason", label="Reason", option="--reason")
     form = Form(path=("key", "delete"), title="Delete", help="", fields=(reason,), changes=True, plans=True)

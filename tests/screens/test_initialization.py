@@ -48,6 +48,7 @@ async def test_the_key_line_says_begin_until_there_is_a_cluster(tmp_path: Path, 
         await stage.sees(f"^j {word}")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_each_step_is_a_form_and_its_evidence_stays_when_one_leaves(tmp_path: Path) -> None:
     world = _unclaimed()
     async with staged(world.hsmctl(folder=tmp_path), (120, 40)) as stage:
@@ -74,6 +75,7 @@ async def test_each_step_is_a_form_and_its_evidence_stays_when_one_leaves(tmp_pa
         assert world.plane.held[CLUSTER].state is ClusterState.UNINITIALIZED
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_the_menu_is_named_after_the_cluster_and_not_a_fingerprint(tmp_path: Path) -> None:
     async with staged(_unclaimed().hsmctl(folder=tmp_path), (120, 40)) as stage:
         await stage.press("I")
@@ -122,6 +124,7 @@ async def test_verdict_and_result_begin_with_the_takeover(tmp_path: Path) -> Non
         assert "is open to takeover" in [*stage.app._notifications][-1].message.partition(":")[0]
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_after_the_pause_every_key_asks_for_the_certificate(tmp_path: Path) -> None:
     region = EmptyRegion(tmp_path)
     (tmp_path / "ca.pem").write_text(customer_ca())
@@ -158,6 +161,7 @@ async def test_unverified_hardware_stays_unverified() -> None:
         await stage.misses("can take it over")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_without_an_hsm_the_first_one_is_what_comes_next() -> None:
     async with opened(_unclaimed(hsms=(), certificates=Certificates()), size=(120, 40)) as stage:
         await stage.press("I")
@@ -177,6 +181,7 @@ async def test_a_csr_that_has_changed_stops_everything() -> None:
         await stage.sees("×  4 Verify hardware", "The CSR has changed")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_plus_opens_the_form_of_cluster_up_on_the_list_of_clusters() -> None:
     async with opened(size=(120, 40)) as stage:
         await stage.enter("arm")
@@ -186,6 +191,7 @@ async def test_plus_opens_the_form_of_cluster_up_on_the_list_of_clusters() -> No
         assert "CA key  " not in stage.text
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_an_interrupted_cluster_is_found_again_and_another_one_can_begin(tmp_path: Path) -> None:
     world = World()
     connection = world.hsmctl(folder=tmp_path)

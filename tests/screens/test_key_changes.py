@@ -95,6 +95,7 @@ def test_a_change_that_failed_says_why_and_how_far_it_got():
     assert progress.startswith("Failed at step 2 of 2")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_the_export_of_a_secret_key_leads_to_wrap_if_it_is_extractable(tmp_path):
     world = World([replace(aes("a-leaves"), attributes=frozenset({"extractable"})), aes("b-stays")])
     async with staged(world.hsmctl(folder=tmp_path), (100, 40)) as stage:

@@ -7,6 +7,7 @@ from support.screens.stage import staged
 pytestmark = pytest.mark.extended
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_a_failed_key_store_is_explained_and_its_repair_offered(tmp_path):
     world = KmsWorld(tmp_path).connected()
     world.run("kms key create --alias invoices")

@@ -51,6 +51,7 @@ def test_waiting_is_no_step():
     assert problem_action(problem) is None
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_keys_lead_to_adding_a_host(tmp_path):
     async with staged(World().hsmctl(aws_context(), folder=tmp_path), start_on="overview", every=NEVER) as stage:
         await stage.enter("arm")

@@ -24,12 +24,12 @@ FIXES = {
     f"sync hold set {CLUSTER} --reason 'keys differ'": "keys differ",
     f"sync hold release {CLUSTER} --reason 'they agree'": "Release the hold on",
     f"operation resume {BEGUN}": "requested; the wait is left",
-    f"operation abandon {BEGUN} --reason useless": "--reason useless",
-    "login reset crypto_user": "login reset crypto_user",
-    "key generate AES --label new": "--label new",
-    f"team unlock {CLUSTER} --reason stale": "--reason stale",
-    "lab fault clear --all": "lab fault clear",
-    "config init": "config init",
+    f"operation abandon {BEGUN} --reason useless": "useless",
+    "login reset crypto_user": "crypto_user",
+    "key generate AES --label new": "Generate key",
+    f"team unlock {CLUSTER} --reason stale": "stale",
+    "lab fault clear --all": "[x]",
+    "config init": "Config init",
     f"hsm remove {HSMS[0]}": "This cannot be undone",
 }
 """A fix for each way in which a command is opened, and what is shown of it."""

@@ -18,6 +18,7 @@ from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
 from hsmctl.screens.state.facts.step_counter import numbered_rows, position_text
 from hsmctl.screens.state.settings.typed_settings import CA_FILE, HOSTS, shell_line
+from hsmctl.screens.state.words.alike_steps import merge_alike_rows
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
 pytestmark = pytest.mark.extended
@@ -63,8 +64,9 @@ async def test_a_warning_stands_once_wherever_the_plan_is_scrolled(hsms):
 async def test_a_final_step_is_repeated_only_when_it_is_out_of_sight():
     plan = addition(ZONES[:1])
     final = Step(action="erase", says="erase all", effect=Effect.DESTROY)
+    other = Step(action="other", says="do something else")
     async with opened() as stage:
-        await stage.app.push_screen(ConfirmWindow(replace(plan, steps=(final, *plan.steps * 40))))
+        await stage.app.push_screen(ConfirmWindow(replace(plan, steps=(final, *(*plan.steps, other) * 20))))
         await stage.sees("Erase all. This cannot be undone", "pgdn")
         await stage.settle()
         assert "Step 1" not in stage.text
@@ -78,7 +80,7 @@ async def test_the_command_of_a_plan_has_the_typed_reason():
         window = ConfirmWindow(replace(addition(ZONES[:1]), preconditions=(check,)), command="hsmctl hsm add")
         await stage.app.push_screen(window)
         await stage.settle()
-        await stage.press("enter", "o", "k")
+        await stage.press("w", "o", "k")
         window.query("Collapsible").last().collapsed = False
         await stage.sees("hsmctl hsm add --allow-degraded ok")
 
@@ -93,3 +95,37 @@ def test_the_command_line_saves_the_settings_of_the_form(tmp_path):
     assert context.clients[1].user == "me"
     assert context.cluster["a.b"].clients == ("app1", "app2")
     assert context.cluster["a.b"].customer_ca.name == "ca.pem"
+
+
+async def test_growing_to_32_hsms_shows_the_size_the_time_and_the_limit_at_once():
+    async with opened() as stage:
+        stage.app.session.arming.arm()
+        await stage.enter("scale 32")
+        await stage.sees_line("1–29 Create 29 HSMs in 3 AZs", "about")
+        await stage.sees("─ lab/eu-central-1 · Scale", "3 → 32", "Time", "maximum of 28", "► Every step")
+        assert "▼ more" not in stage.text
+
+
+@pytest.mark.parametrize(
+    ("sentences", "fields", "done", "shown"),
+    [
+        ([f"update app{number}" for number in range(4)], {}, (), ["update app0, app1, app2, app3"]),
+        (["wait"] * 4, {}, (), ["wait (4 times)"]),
+        (["wait"] * 3, {}, (), None),
+        (["wait"] * 4, {}, (1,), None),
+        (["wait"] * 4, {"effect": Effect.DESTROY}, (), None),
+        (["wait"] * 4, {"group": "keys"}, (), None),
+        ([f"allow {number} in {number}" for number in range(4)], {}, (), None),
+        (["wait", "wait", "wait", "wait long"], {}, (), None),
+    ],
+)
+def test_alike_steps_share_a_row_if_nothing_is_lost(sentences, fields, done, shown):
+    rows = plan_rows([Step(action="a", says=says, **fields) for says in sentences])
+    assert [row.step.says for row in merge_alike_rows(rows, done)] == (shown or sentences)
+
+
+async def test_a_long_title_leaves_the_context_and_region_whole():
+    plan = replace(addition(ZONES[:1]), title=f"add an HSM to {'long-' * 12}name")
+    async with opened() as stage:
+        await stage.app.push_screen(ConfirmWindow(plan, where="payments/ap-southeast-2"))
+        await stage.sees("╭─ payments/ap-southeast-2 ─", "long-name")

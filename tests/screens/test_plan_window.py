@@ -12,7 +12,7 @@ from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, World
 from textual.widgets import Input
 
 from hsmctl.app.plan_secrets import RefusedAnswer, SecretQuestion
-from hsmctl.base.errors import PinRefused
+from hsmctl.base.errors import PinRefused, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -40,11 +40,12 @@ def _plan(*steps: Step, **fields) -> Plan:
 
 async def test_cost_warnings_and_irreversible_steps_are_in_sight_once() -> None:
     priced = {"cost": "+1.60 USD per hour", "warnings": ("it is Friday",)}
+    unlike = [replace(WAIT, action=f"wait-{number}") for number in range(30)]
     many = [step for number in range(30) for step in (_delete(f"hsm-{number}"), WAIT)]
     async with opened() as stage:
         for plan, final in (
             (_plan(CREATE, _delete("hsm-a"), **priced), "Delete hsm-a. This cannot be undone"),
-            (_plan(CREATE, _delete("hsm-a"), *[WAIT] * 30, **priced), "2 Delete hsm-a. This cannot be undone"),
+            (_plan(CREATE, _delete("hsm-a"), *unlike, **priced), "2 Delete hsm-a. This cannot be undone"),
             (_plan(*many, **priced), "30 steps cannot be undone, for hsm-0, hsm-1, hsm-2 and 27 more"),
         ):
             await stage.app.push_screen(ConfirmWindow(plan))
@@ -81,6 +82,8 @@ async def test_the_box_and_a_wrong_password_cost_nothing_else_that_was_typed() -
 
     async def accept(answers):
         tried.append(answers)
+        if answers[NEW] == Secret("s"):
+            return RefusedAnswer(question=NEW, error=UsageError("too short", "it has 1 character"))
         if answers[ADMIN] != Secret("right"):
             return RefusedAnswer(question=ADMIN, error=PinRefused("admin", "wrong"))
         return None
@@ -90,22 +93,29 @@ async def test_the_box_and_a_wrong_password_cost_nothing_else_that_was_typed() -
     )
     async with opened() as stage:
         await stage.app.push_screen(window, results.append)
-        await stage.pilot.press("enter")
-        for field, text in zip(window.query(Input), ("why", HSMS[0][-6:], "wrong", "horse", "house"), strict=True):
+        await stage.pilot.press("w")
+        for field, text in zip(window.query(Input), ("why", HSMS[0][-6:], "wrong"), strict=True):
             field.value = text
         await stage.pilot.press("up", "space")
-        await stage.sees("[ ] Update the client hosts")
+        await stage.sees("[ ] Update the client hosts", "Next you type 1 new password", "Continue")
+        await stage.pilot.press("ctrl+j", "escape")
+        await stage.misses("New password of bob")
         await stage.pilot.press("ctrl+j")
+        await stage.sees("New password of bob")
+        await stage.pilot.press("a", "enter", "b", "enter")
         await stage.sees("The two entries of the new password of bob differ")
         assert not tried
+        await stage.pilot.press("s", "enter", "s", "enter")
+        await stage.sees("New password of bob", "Too short")
         await stage.pilot.press("x", "enter", "x", "enter")
         await stage.sees("The password of admin was refused (1 failed login here)")
-        assert [field.value for field in window.query(Input)] == ["why", HSMS[0][-6:], "", "x", "x"]
+        assert [field.value for field in window.query(Input)] == ["why", HSMS[0][-6:], ""]
         await stage.pilot.press("enter", *"right")
         assert "right" not in stage.text
         await stage.pilot.press("enter")
         await stage.until(lambda: results, "the answer")
-    assert len(tried) == 2
+    assert tried[-1][NEW] == Secret("x")
+    assert len(tried) == 3
     assert results == [without_clients.with_waivers({"--allow-degraded": "why"})]
 
 
@@ -118,7 +128,7 @@ async def test_the_fix_of_a_failed_check_has_its_own_plan_and_leads_back(tmp_pat
         await stage.press("2")
         await stage.pilot.press("ctrl+d")
         await stage.sees("1 ACTIVE HSM would remain", " f  Add HSM")
-        await stage.pilot.press("enter")
+        await stage.pilot.press("w")
         stage.app.screen.query_one("#typed", Input).value = HSMS[0][-6:]
         await stage.pilot.press("ctrl+f")
         await stage.sees("Add 1 HSM to")

@@ -85,7 +85,7 @@ async def test_a_refusal_has_one_check_and_no_field_until_the_operator_waives():
         await stage.pilot.press("up")
         await stage.sees("Two AZs remain", "Failed check 3 of 3")
         assert "last copy" not in stage.text
-        await stage.pilot.press("enter")
+        await stage.pilot.press("w")
         await stage.sees("Two HSMs remain", "Two AZs remain", "No last copy is lost", "? Every client reaches")
         assert stage.text.count("Reason to") == 3
 
@@ -117,7 +117,7 @@ def test_advice_is_a_sentence_without_its_command(advice, shown):
 async def test_letters_that_miss_the_field_for_a_reason_run_nothing():
     async with opened() as stage:
         fixes_run = await open_window(stage, SIZE)
-        await stage.pilot.press("enter", "tab", "tab", *"for")
+        await stage.pilot.press("w", "tab", "tab", *"for")
         await stage.sees("The cursor is in no field")
         assert not fixes_run
         await stage.press("ctrl+f")
@@ -175,12 +175,23 @@ def test_the_time_of_a_plan_in_the_lab_is_named_as_that_of_aws(in_lab):
     assert ("on AWS, less in the lab" in shown) is in_lab
 
 
-@pytest.mark.parametrize("keys", [("enter",), ("up", "down", "down", "enter")])
-async def test_keys_that_were_typed_ahead_do_not_begin_a_waiver(keys):
+async def test_enter_never_waives():
+    async with opened() as stage:
+        window = ConfirmWindow(plan_with(SIZE))
+        await stage.app.push_screen(window)
+        await stage.pilot.press("enter", "ctrl+j")
+        await stage.sees("Not applied: a safety check has failed")
+        assert not window.query(Input)
+        assert window.query_one("#waive") not in window.focus_chain
+        await stage.pilot.click("#waive")
+        await stage.sees("Reason to")
+
+
+async def test_a_key_that_was_typed_ahead_does_not_begin_a_waiver():
     async with opened() as stage:
         stage.app.key_queue.reaction_seconds = 60.0
         await open_window(stage, SIZE)
-        await stage.pilot.press(*keys)
+        await stage.pilot.press("w")
         await stage.sees(TOO_EARLY)
         assert not stage.app.screen.query(Input)
 

@@ -139,8 +139,10 @@ def test_a_narrow_strip_keeps_the_id_at_the_start_of_a_title() -> None:
     steps = (Step(action="a", says="wait", usual=timedelta(minutes=6)),)
     plan = Plan(title=title, region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=steps)
     run = RunningChange(plan=plan, began=NOW, operation_id="01KAT", step_began=NOW)
-    (line,) = strip_lines([run], [], NOW, 80)
+    line, _ = strip_lines([run, run], [], NOW, 80)
     assert "Replace hsm-abcdefghijk of" in "".join(text for text, _ in line)
+    alone = "".join(text for line in strip_lines([run], [], NOW, 80) for text, _ in line)
+    assert "pin-block-004  step 1 of 1: wait" in alone
 
 
 @pytest.mark.parametrize(("attributes", "answer"), [({"extractable"}, "yes"), (set(), "no")])

@@ -247,23 +247,10 @@ async def test_a_long_result_is_wrapped_and_not_cut(size) -> None:
         assert row.result in " ".join(shown.split())
 
 
-async def test_moving_the_cursor_does_not_redraw_the_note_of_the_ways_to_check() -> None:
-    async with opened(size=(120, 40)) as stage:
-        await stage.press("s")
-        await stage.sees("Ways to check", "to choose, type :check")
-        await stage.settle()
-        screen = stage.app.current_screen
-        screen.action_all()
-        await stage.settle()
-        note = screen.query_one("#steps")._border_subtitle
-        await stage.press("j")
-        await stage.settle()
-        assert screen.table.cursor == 1
-        assert screen.query_one("#steps")._border_subtitle is note
-
-
-async def test_the_ways_to_check_are_words() -> None:
-    async with opened(size=(120, 40)) as stage:
-        await stage.press("s")
-        await stage.sees("Ways to check", "Read each lab node")
-        assert "--via" not in stage.text
+async def test_a_key_opens_the_matrix() -> None:
+    world = healthy()
+    async with opened(world, world.context, (80, 24)) as stage:
+        await stage.press("c", "s")
+        await stage.sees("─ Compared", "─ Evidence", "m Key matrix")
+        await stage.press("m")
+        assert stage.app.session.fleet.check(stage.app.current_screen.cluster).options.via == "each-hsm"

@@ -95,6 +95,7 @@ async def test_a_plan_that_has_only_just_appeared_is_not_applied(tmp_path, keys)
 
 
 @pytest.mark.parametrize("key", ["enter", "tab"])
+@pytest.mark.usefixtures("form_commands")
 async def test_a_new_name_is_not_replaced_by_a_similar_one(key):
     async with opened(World(), WITH_HOST) as stage:
         stage.app.session.arming.arm()

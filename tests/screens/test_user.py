@@ -43,6 +43,7 @@ async def test_a_host_that_misses_an_hsm_speaks_of_the_others_only() -> None:
         await stage.sees_line("▲ INCOMPLETE", "for 2 of 3 ACTIVE HSMs")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_a_user_is_made_through_the_form_of_the_command_line(tmp_path: Path) -> None:
     async with staged(World().hsmctl(folder=tmp_path), (120, 40)) as stage:
         await stage.enter("arm")
@@ -52,13 +53,14 @@ async def test_a_user_is_made_through_the_form_of_the_command_line(tmp_path: Pat
         await stage.pilot.press(*"bob", "down", "right", "right")
         await stage.sees("bob --role crypto-user")
         await stage.pilot.press("ctrl+j")
-        await stage.sees("bob", "Cancel", "Apply", "Password of admin", "New password of bob")
-        for field in stage.app.screen.query(Input):
-            field.value = "correct horse"
-        await stage.pilot.press("ctrl+j")
+        await stage.sees("bob", "Cancel", "Continue", "Password of admin")
+        await _type_passwords(stage)
+        await stage.sees("New password of bob", "Apply")
+        await _type_passwords(stage)
         await stage.sees_line("bob", "crypto-user", "full")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_the_user_under_the_cursor_is_the_one_that_is_changed(tmp_path: Path) -> None:
     async with staged(World().hsmctl(folder=tmp_path), (120, 40)) as stage:
         await stage.enter("arm")
@@ -69,6 +71,7 @@ async def test_the_user_under_the_cursor_is_the_one_that_is_changed(tmp_path: Pa
         await stage.sees(f"user change-password {name} --cluster cluster-a2b3c4d5e6f")
 
 
+@pytest.mark.usefixtures("form_commands")
 async def test_a_file_that_asks_for_approval_counts_down_and_is_completed(tmp_path: Path) -> None:
     path, key = write_bundle(tmp_path / "approve.json"), write_key(tmp_path / "alice.pem")
     world = World()
@@ -113,9 +116,15 @@ async def test_a_typed_password_is_tested_although_the_step_before_saves_setting
     async with staged(world.hsmctl(), (120, 40), start_on="overview") as stage:
         await stage.enter("arm")
         await stage.enter("user create bea --role crypto-user")
-        await stage.sees("New password of bea", "as a crypto user")
-        for field in stage.app.screen.query(Input):
-            field.value = "correct horse"
-        await stage.pilot.press("ctrl+j")
+        await stage.sees("Next you type 1 new password", "as a crypto user")
+        await _type_passwords(stage)
+        await stage.sees("New password of bea")
+        await _type_passwords(stage)
         await stage.until(lambda: any(run.ended for run in stage.app.session.fleet.runs), "the end of the plan")
         assert stage.app.session.fleet.runs[0].results[PASSWORD_TEST] == LOGIN_WORKS
+
+
+async def _type_passwords(stage) -> None:
+    for field in stage.app.screen.query(Input):
+        field.value = "correct horse"
+    await stage.pilot.press("ctrl+j")

@@ -33,9 +33,12 @@ def test_from_an_empty_region_to_a_signature(terminal):
     (terminal.home / "report.txt").write_text("a report")
     _begin_cluster(terminal, "orders")
     terminal.press("Enter", "Enter", "Enter", "Right", "Right")
-    terminal.sees("--ca-key-out orders-ca.key")
+    terminal.sees("orders-ca.key")
     _review(terminal, "Type orders to confirm")
-    terminal.press("orders", "Enter", "a-long-passphrase", "Enter", "a-long-passphrase", "Enter")
+    terminal.press("orders", "Enter")
+    terminal.sees("New password")
+    time.sleep(2)  # a password field ignores the keys that were typed before it could be seen
+    terminal.press("a-long-passphrase", "Enter", "a-long-passphrase", "Enter")
     _arrives_at(terminal, "orders", hsms=2)
     assert "×" not in terminal.sees("✓ HEALTHY", "Done: Bring up orders")
 
@@ -45,7 +48,7 @@ def test_from_an_empty_region_to_a_signature(terminal):
     terminal.press("+")
     terminal.sees("Label +aes-data")
     terminal.press("C-u", "signer", "Enter", "Right", "Right", "Right")
-    terminal.sees("key generate ec ", "--label signer")
+    terminal.sees("● Elliptic curve", "Label +signer")
     terminal.press("C-j")
     terminal.sees("on every HSM", "esc closes")
     terminal.press("Escape")
@@ -55,7 +58,7 @@ def test_from_an_empty_region_to_a_signature(terminal):
     terminal.press("Enter")
     terminal.sees("File to sign")
     terminal.type("report.txt")
-    terminal.sees("--out report.txt.sig")
+    terminal.sees("report.txt.sig")
     terminal.press("C-j")
     terminal.sees("✓ Saved report.txt.sig", "Key +signer", "Algorithm +ECDSA SHA256")
 

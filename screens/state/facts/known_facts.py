@@ -139,8 +139,9 @@ class KnownFacts:
         }
         statuses = {cluster_id: status for cluster_id, (_, status) in self._status_cache.items()}
         checks = dict(fleet.checks)
+        self.repairs.follow_changes(changes)
         for cluster_id, status in statuses.items():
-            self.repairs.watch(status, now)
+            self.repairs.watch(status, now, was_stopped=_was_stopped(status, fleet))
             if cluster_id in self._status_facts:
                 self.links.watch(status, now)
             if status.facts:
@@ -218,6 +219,13 @@ class KnownFacts:
 
 def _changes_of(cluster: Cluster, changes: Sequence[RunningChange]) -> list[RunningChange]:
     return [run for run in changes if run.plan.cluster_id == cluster.cluster_id]
+
+
+def _was_stopped(status: ClusterStatus, fleet: FleetState) -> bool:
+    """Return whether a change of the cluster is left open, or its last one from this UI has ended early."""
+    own_runs = _changes_of(status.cluster, fleet.runs)
+    is_left_open = any(problem.cause is Cause.INTERRUPTED for problem in status.problems)
+    return is_left_open or bool(own_runs and own_runs[-1].error)
 
 
 def _is_outdated(check: SyncCheck, facts: Facts, problems: Iterable[Problem]) -> bool:

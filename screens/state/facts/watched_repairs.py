@@ -86,21 +86,34 @@ class WatchedRepairs:
     """Follows the repair of each cluster's worst problem, from its first appearance to its end.
 
     A repair enters `_open` when a status first has it, and moves to `finished` once its problem is shown to be solved
-    and its hold is released. It stays there until the user closes it, or another repair or a critical problem appears.
+    and its hold is released. It stays there until the user closes it, the next change starts, or another repair or a
+    critical problem appears.
     """
 
     def __init__(self) -> None:
         self.finished: dict[str, FinishedRepair] = {}
         """By cluster id."""
         self._open: dict[str, _OpenRepair] = {}
+        self._seen_changes: set[tuple[str, datetime]] = set()
+        """The title and time of each plan that was seen to run."""
 
-    def watch(self, status: ClusterStatus, now: datetime) -> None:
+    def follow_changes(self, changes: Sequence[RunningChange]) -> None:
+        """Drop a cluster's finished repair when another change of that cluster starts."""
+        for run in changes:
+            if (identity := (run.plan.title, run.plan.made_at)) not in self._seen_changes:
+                self._seen_changes.add(identity)
+                self.finished.pop(run.plan.cluster_id or "", None)
+
+    def watch(self, status: ClusterStatus, now: datetime, *, was_stopped: bool = False) -> None:
         """Update a cluster's repair from a new status.
 
         If a problem with keys or HSMs has a repair that replaces an HSM (only those have a `title`), that repair is
         remembered as open. Otherwise, no repair counts as finished while such a problem is critical, as when keys
         differ or an HSM has failed. The open repair can end only once no problem is `about` its key or HSM any more,
         and the status has the `facts` to judge by.
+
+        Args:
+            was_stopped: Whether the cluster's last change was stopped or has failed. It has then repaired nothing.
         """
         cluster_id = status.cluster.cluster_id
         watched = self._open.get(cluster_id)
@@ -116,7 +129,10 @@ class WatchedRepairs:
             return
         if watched is None or status.facts is None or any(problem.about == watched.about for problem in problems):
             return
-        self._end_repair(watched, status.facts.situation, now)
+        if was_stopped:
+            del self._open[cluster_id]
+        else:
+            self._end_repair(watched, status.facts.situation, now)
 
     def _end_repair(self, watched: _OpenRepair, situation: Situation, now: datetime) -> None:
         """End a repair whose problem is no longer listed, unless its hold or its last check is left.

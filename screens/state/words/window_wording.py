@@ -118,6 +118,8 @@ class WindowWording:
             return self._settings_instruction(part)
         if isinstance(part, Command) and self._is_repeated(part):
             return self._repeat_instruction(part, waiver)
+        if isinstance(part, Command) and part.verb == "key disable" and part.arguments:
+            return _disabling_instruction(part)
         return self.shell_line(part)
 
     def shell_line(self, command: str) -> str:
@@ -208,6 +210,14 @@ def with_fields_named(form: Form, options: Sequence[Field]) -> Form:
             field = replace(field, help=reword(field.help), usual=reword(field.usual))
         fields.append(field)
     return replace(form, help=reword(form.help), fields=tuple(fields))
+
+
+def _disabling_instruction(command: Command) -> str:
+    """Return how the UI disables a key. A URI or a reference is no name that its list shows."""
+    name = command.arguments[0]
+    if isinstance(name, Blank) or name.startswith(("pkcs11:", "0x")):
+        name = "that key"
+    return f"select {name} in Keys and press D"
 
 
 def _added_options(command: Command) -> dict[str, OptionValue]:

@@ -518,7 +518,7 @@ class InitializationScreen(BaseScreen):
             keys = keycap("f" if _can_resume(progress) else "enter", _proceed_label(progress))
         if names and stage not in progress.passed and not progress.open_operation:
             return [alone, (SPACE, *keys)]
-        return [(), (SPACE, *keys)]
+        return [(SPACE, *keys)]
 
 
 def _can_resume(progress: ClusterProgress) -> bool:

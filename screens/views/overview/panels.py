@@ -287,6 +287,9 @@ def _meters(cluster: Cluster, status: ClusterStatus | None) -> Iterator[_Meter]:
 
 def _meter_line(meter: _Meter, width: int, *, roomy: bool) -> Spans:
     figure_role = TextRole.PLAIN if meter.mark.tone is Tone.GOOD else role(meter.mark)
+    label = f" {capital(meter.what)}".ljust(_LABEL_WIDTH)
+    if not roomy and meter.part and meter.part > 1:  # a percentage above 100 would look like a mistake
+        return (label, TextRole.PLAIN), *_used_of_limit(meter, figure_role)
     if roomy:
         figure_width = len(" 16,666 of 16,666 ")
         figure = _used_of_limit(meter, figure_role)
@@ -294,7 +297,6 @@ def _meter_line(meter: _Meter, width: int, *, roomy: bool) -> Spans:
         figure_width = len(" 100% ")
         percent = "?" if meter.part is None else f"{meter.part:.0%}"
         figure = ((f"{percent:>5}", figure_role),)
-    label = f" {capital(meter.what)}".ljust(_LABEL_WIDTH)
     bar = gauge(meter.part or 0, max(0, width - _LABEL_WIDTH - figure_width), TextRole.HEADING)
     return (label, TextRole.PLAIN), *bar, *figure
 

@@ -1,4 +1,4 @@
-"""Draws three panes of the Sync tab: the evidence for a finding, other ways to check, and earlier checks."""
+"""Draws two panes of the Sync tab: the evidence for a finding, and earlier checks."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from itertools import groupby
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
-from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans, wrap_text
+from hsmctl.screens.widgets.column import align_left_and_right, wrap_text
 from hsmctl.screens.widgets.detail import fact_lines, heading, in_columns
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tinted import tinted
@@ -101,24 +101,6 @@ def name_lines(title: str, names: Sequence[str], room: Size) -> list[Spans]:
     columns = [cells[start : start + rows] for start in range(0, len(cells), rows)]
     note = f"{len(cells):,} of {len(names):,}" if len(cells) < len(names) else ""
     return [(), heading(title, note), *in_columns(columns, column_width)]
-
-
-def option_lines(options: Sequence[tuple[str, str]], room: Size) -> list[Spans]:
-    """Return the other ways to check. Each option is a title and a description.
-
-    The description goes below the title, with blank lines between the options if there is room. If the pane is too
-    low for that, each option gets one line.
-    """
-    blocks = [
-        [(SPACE, (title, TextRole.STRONG)), *wrap_spans((("   ", TextRole.PLAIN), (says, TextRole.MUTED)), room.width)]
-        for title, says in options
-    ]
-    if sum(map(len, blocks)) > room.height:
-        return [(SPACE, (f"{title:<20}", TextRole.STRONG), (says, TextRole.MUTED)) for title, says in options]
-    room_for_blank_lines = sum(map(len, blocks)) + len(blocks) <= room.height + 1
-    if room_for_blank_lines:
-        return [line for block in blocks for line in (*block, ())]
-    return [line for block in blocks for line in block]
 
 
 def _result_word(check: PastCheck) -> str:

@@ -38,7 +38,7 @@ from hsmctl.base.text_format import age, join_first_names, pluralize
 from hsmctl.screens.frame.ageing import HISTORY
 from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.frame.data_screen import Description
-from hsmctl.screens.frame.fix import fix_title
+from hsmctl.screens.frame.fix import due_fix, fix_title
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand, form_command, report_command, shows_cluster
 from hsmctl.screens.state.commands.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, OPEN, RELEASE
@@ -72,7 +72,7 @@ from hsmctl.screens.widgets.wrapped_table import WrappedTable
 from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.sync.rules.advice.repair_checklist import Repair, checklist_of_steps
-from hsmctl.sync.rules.checking.request import EACH_HSM
+from hsmctl.sync.rules.checking.request import EACH_HSM, LAB_NODE
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceKind, NextStep, StepAction, SyncFinding
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
 from hsmctl.sync.rules.replicas.comparison_findings import row_finding
@@ -86,6 +86,13 @@ if TYPE_CHECKING:
 
 Row = Compared | sync_matrix.Line
 _PAST_CHECKS = report_command("history", "list the checks of the last 7 days", "sync", "history", key="h")
+_MATRIX = UiCommand(
+    name="matrix",
+    label="key matrix",
+    help="read each HSM separately, and show which one has which key (experimental on AWS)",
+    key="m",
+    available=lambda screen: shows_cluster(screen) and CHECK.can_run_on(screen),
+)
 FORMS = (
     COMPARE,
     form_command("repair_key", "make a key's attributes or sharing equal on all HSMs", "sync", "repair")._replace(
@@ -116,6 +123,8 @@ _LIST_WIDTH = 44
 """The least width of the list beside many HSMs."""
 _LEAST_HSM_LINES = 4
 """A heading, the worst HSM, a count of the others, and a legend."""
+_BANNER_LINES_IN_REPAIR = 2
+"""On a short screen, more would move the rows of a repair."""
 _KEEP_COPIES_CAUTION = "Do not delete any copy of the key, and do not recreate it."
 
 
@@ -125,6 +134,7 @@ class SyncScreen(ClusterOrTokenScreen):
     commands: ClassVar[tuple[UiCommand, ...]] = (
         *ClusterOrTokenScreen.commands,
         CHECK,
+        _MATRIX,
         ALL_KEYS,
         HOLD,
         RELEASE,
@@ -208,13 +218,13 @@ class SyncScreen(ClusterOrTokenScreen):
     def selected_fix(self) -> Fix:
         """Return the repair step that is due for the selected finding, or else for the worst one."""
         _, repair = self._caution_and_repair()
-        return repair.due.fix if repair else NO_FIX
+        return due_fix(repair) if repair else NO_FIX
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """Return the commands for the footer."""
         fold_label = "fold keys" if self._unfolded else "all keys"
-        commands = (CHECK, EVIDENCE, ALL_KEYS._replace(label=fold_label), FILTER, _PAST_CHECKS, COMPARE)
+        commands = (CHECK, _MATRIX, EVIDENCE, ALL_KEYS._replace(label=fold_label), FILTER, _PAST_CHECKS, COMPARE)
         if self.selected_fix.command:
             return FIX, OPEN, *commands
         return commands
@@ -281,6 +291,10 @@ class SyncScreen(ClusterOrTokenScreen):
         """Check now, and then show the result."""
         self._row_at_check_start = (self.rows.current_identity,)
         super().action_check(arguments)
+
+    def action_matrix(self) -> None:
+        """Check by reading each HSM separately: in the lab directly, and else through a client host."""
+        self.action_check(f"--via {LAB_NODE if self.session.conveniences.hsms_are_tokens else EACH_HSM}")
 
     def _select_result(self) -> None:
         """Move the cursor to the first row, which has the worst finding, after a check.
@@ -380,7 +394,7 @@ class SyncScreen(ClusterOrTokenScreen):
                 evidence = sync_matrix.key_holding_lines(row, check, width, whole=True)
             hsms = sync_matrix.replica_lines(check, self.known_problems, room)
         caution, repair = self._caution_and_repair()
-        next_steps = repair_lines(repair, room, caution) if repair else []
+        next_steps = repair_lines(repair, room, caution, in_full=True) if repair else []
         lines: list[Spans] = []
         for part in (evidence, next_steps, hsms):
             if lines and part:
@@ -524,9 +538,7 @@ class SyncScreen(ClusterOrTokenScreen):
             note = f"checked {age(now, check.at)} ago"
         else:
             note = ""
-        lines = verdict_lines(
-            mark, word, self.runnable(sentence), room.width, note, most=2 if self.has_class("-repair") else None
-        )
+        lines = verdict_lines(mark, word, self.runnable(sentence), room.width, note)
         if check.not_read:
             why = "Single HSMs were not read, so this is the whole cluster's evidence. " + error_text(check.not_read)
             lines += note_lines(sign(Mark.ATTENTION), self.runnable(why), room.width)
@@ -538,7 +550,9 @@ class SyncScreen(ClusterOrTokenScreen):
         if scope := check_scope(check):
             if check.replicas and self.cluster and self.session.is_checked_by_coverage(self.cluster):
                 scope += " c asks the whole cluster."
-            lines += wrap_spans((SPACE, (scope, TextRole.MUTED)), room.width, 1 if self.has_class("-repair") else None)
+            scope_lines = list(wrap_spans((SPACE, (scope, TextRole.MUTED)), room.width))
+            if not self.has_class("-repair", "-short") or len(lines) + len(scope_lines) <= _BANNER_LINES_IN_REPAIR:
+                lines += scope_lines
         return lines
 
     def _unchecked_tokens_text(self) -> str:
@@ -619,10 +633,11 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @on(Table.Moved)
     def _show_next_steps(self) -> None:
-        """Fill the "Next steps" pane with a repair, a finished repair, or else other ways to check.
+        """Fill the "Next steps" pane with a repair or a finished repair.
 
-        This also sets two CSS classes: `-quiet` if there is no repair to show, and `-repair` for a finished repair or
-        one that replaces an HSM. `-repair` shrinks the table, so it is left off if the user wants to see the keys.
+        This also sets two CSS classes: `-quiet`, which hides the pane, if there is no repair to show, and `-repair` for
+        a finished repair or one that replaces an HSM. `-repair` shrinks the table, so it is left off if the user wants
+        to see the keys.
         """
         caution, repair = self._caution_and_repair()
         self._evidence_panel.entitle(self._title())
@@ -642,10 +657,6 @@ class SyncScreen(ClusterOrTokenScreen):
             self._steps_panel.entitle(finished.title)
             self._steps_panel.note("")
             self._steps.draw(partial(finished_repair_lines, finished))
-        else:
-            self._steps_panel.entitle("Ways to check")
-            self._steps_panel.note("to choose, type :check and a space")
-            self._steps.draw(partial(sync_evidence.option_lines, self._ways_to_check()))
 
     def _with_hsms(self, steps: Sequence[Spans], room: Size) -> Sequence[Spans]:
         """Add the HSMs below a pane's lines, if there is room and the screen is too narrow for their own pane."""
@@ -655,24 +666,6 @@ class SyncScreen(ClusterOrTokenScreen):
         hsms = self._hsm_lines(Size(room.width, spare))
         gap = [()] if len(hsms) < spare else []
         return [*steps, *gap, *hsms]
-
-    def _ways_to_check(self) -> Sequence[tuple[str, str]]:
-        """Return the kinds of check that are possible here, each with its description.
-
-        `hsms_are_tokens` is true only in the lab, where each HSM can be opened directly. `is_checked_by_coverage` says
-        that a plain check relies on what the cluster reports about itself.
-        """
-        has_cluster = self.cluster is not None
-        lab = has_cluster and self.session.conveniences.hsms_are_tokens
-        by_coverage = self.cluster is not None and self.session.is_checked_by_coverage(self.cluster)
-        has_tokens = bool(self.session.tokens) and CHECK.can_run_on(self)
-        ways = (
-            ("Log in", "Asks the cluster, as a crypto user. Uses no key.", by_coverage),
-            ("Read each HSM", "Key matrix through a client host; experimental.", by_coverage),
-            ("Read each lab node", "Key matrix, which only the lab can read directly.", lab),
-            ("Check deeply", "Verifies each key by using it once.", lab or has_tokens),
-        )
-        return [(title, says) for title, says, possible in ways if possible]
 
     def _count_report(self) -> CoverageReport | None:
         """Return the report with CloudWatch's counts: that of the check, or else that of the status."""

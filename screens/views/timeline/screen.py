@@ -227,8 +227,6 @@ _TIMELINE_COMMANDS = (SINCE, UNTIL, SESSIONS, ALARMS)
 class TimelineScreen(ClusterBaseScreen):
     """The timeline of one cluster."""
 
-    split = ""
-    """The CSS class of the layout. With none, the details stand beside the list only from 160 columns on."""
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_TIMELINE_COMMANDS, CHECK)
     shows_history = True
     reload_seconds = 30.0  # CloudTrail allows only two requests per second

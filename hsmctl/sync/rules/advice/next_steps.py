@@ -78,7 +78,7 @@ _LISTED_WITHIN = timedelta(minutes=2)
 """For how long a reading of the cluster can lack an HSM that was just ordered."""
 ATTACH_EVIDENCE = "Attach the evidence, in which names are redacted."
 _KEEP_LOCKED_TITLE = "Keep the user locked"
-_OUR_ADVICE = "AWS documents no such repair."
+OUR_ADVICE = "AWS documents no such repair."
 _AWS_COPIES_KEYS = "AWS copies keys in the background."
 _REFUSAL_LASTS = timedelta(hours=1)
 """For how long a repair that AWS has refused is not advised again."""
@@ -420,7 +420,7 @@ class _MissingKeyAdvice:
     def _repair_steps(self, faulty: FaultyHsm) -> Steps:
         """Return the repair. A hold that was set for something else must be released first."""
         situation = self._situation
-        repair, release, check = _repair_steps(faulty, _OUR_ADVICE)
+        repair, release, check = _repair_steps(faulty, OUR_ADVICE)
         support = _optional_support_step(situation)
         if situation.hold and not situation.is_held_for_open_keys:
             return *self._after_wait(release, *self._second_copy()), repair, support, check
