@@ -21,6 +21,7 @@ from hsmctl.base.secret_rounds import new_round
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.text_format import join_first_names
 from hsmctl.base.time_limit import end_of_limit
+from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.password.places import PasswordPlaces
@@ -111,14 +112,14 @@ class PeriodicSyncChecks(Service):
         return min(((due_at - now).total_seconds() for due_at in self._due_at.values()), default=math.inf)
 
     def _due_clusters(self, every: timedelta, only: Collection[str] | None) -> list[Cluster]:
-        """Return the clusters whose HSMs can differ and were not checked lately, the longest unchecked first."""
+        """Return the clusters that need a check and were not checked lately, the longest unchecked first."""
         if only is not None and not only:
             return []
         self.account.caller()  # refuses another account than the context's
         clusters = [
             cluster
             for cluster in self.account.describe_clusters(tuple(self.context.clusters))
-            if needs_key_check(cluster)
+            if (needs_key_check(cluster) or self._can_follow_only_hsm(cluster))
             and not is_only_counted(self.connection.context_of(cluster))
             and (only is None or cluster.cluster_id in only)
         ]
@@ -126,6 +127,12 @@ class PeriodicSyncChecks(Service):
         self._due_at = {cluster_id: self.clock.now() + every - age for cluster_id, age in ages.items()}
         due = [cluster for cluster in clusters if ages[cluster.cluster_id] >= every]
         return sorted(due, key=lambda cluster: ages[cluster.cluster_id], reverse=True)
+
+    def _can_follow_only_hsm(self, cluster: Cluster) -> bool:
+        """Return whether a cluster is meant to have one HSM, and its keys can be listed to notice one that is lost."""
+        if self.connection.context_of(cluster).min_hsms != 1 or not (has_keys(cluster) and cluster.active_hsms):
+            return False
+        return bool(self.connection.host_names(cluster) and self._stored_users(cluster))
 
     def _time_since_check(self, cluster: Cluster, every: timedelta) -> timedelta:
         """Return the time since the cluster's keys were last checked, or since this process last tried.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hsmctl.state.rules.lost_keys import is_lost_key
+from hsmctl.state.rules.lost_keys import is_lost_key, lost_key_of
 from hsmctl.state.rules.observation import StoredFinding, Topic
 from hsmctl.state.rules.ownership import OTHER_MACHINES, password_name
 
@@ -10,7 +10,7 @@ from hsmctl.state.rules.ownership import OTHER_MACHINES, password_name
 def dismissal_names(finding: StoredFinding) -> list[str]:
     """Return all names of a finding; the first is the one to list."""
     if is_lost_key(finding):
-        return [finding.name, finding.cause]
+        return [finding.name, *filter(None, [lost_key_of(finding).reference]), finding.cause]
     if finding.machine:
         return [finding.name, OTHER_MACHINES]
     if finding.subject.topic is Topic.LOGIN:

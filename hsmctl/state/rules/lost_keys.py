@@ -1,16 +1,19 @@
-"""The stored form of keys that a baseline or KMS expects in a cluster, and that no HSM has.
+"""The stored form of keys that an earlier listing, a baseline or KMS expects in a cluster, and that no HSM has.
 
-The HSMs agree about such a key, so a sync check cannot close its problem. Only a comparison that sees the key again
+The HSMs agree about such a key, so a check that passes cannot close its problem. Only one that sees the key again
 can, or a dismissal. The subjects have the topic TOKENS, because a colleague's earlier release could not read a new one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from enum import StrEnum
 from typing import Any
 
-from hsmctl.state.rules.observation import StoredFinding, Subject, Topic
+from hsmctl.base.json_encoding import json_value
+from hsmctl.base.typed_json import read_as
+from hsmctl.state.rules.observation import SeenKey, StoredFinding, Subject, Topic
 
 DISMISSAL_RECORD = "problem-dismissed"
 
@@ -20,16 +23,26 @@ class ExpectedBy(StrEnum):
 
     BASELINE = "baseline"
     KEY_STORE = "key-store"
+    LISTING = "lost-keys"
 
     def subject(self, source: str) -> Subject:
-        """Return the subject for the path of a baseline file, or for the id of a key store."""
+        """Return the subject for the path of a baseline file, the id of a key store, or the owner of a listing."""
         return Subject(Topic.TOKENS, f"{self} {source}")
 
-    def finding(self, source: str, name: str, loss_id: str, says: str) -> StoredFinding:
-        """Return the finding about a key. Unlike its name, `loss_id` is of no other key."""
+    def finding(self, source: str, name: str, loss_id: str, says: str, key: SeenKey | None = None) -> StoredFinding:
+        """Return the finding about a key. Unlike its name, `loss_id` is of no other key.
+
+        Args:
+            key: What is known of the key, by which a listing and a baseline recognize each other's reports.
+        """
         subject = self.subject(source)
         problem_id = " ".join((*subject, loss_id))
-        return StoredFinding(subject=subject, problem_id=problem_id, says=says, name=name, cause=self)
+        details = json_value(key)
+        return StoredFinding(subject=subject, problem_id=problem_id, says=says, name=name, cause=self, details=details)
+
+
+_TWIN_CAUSES: Mapping[str, str] = {ExpectedBy.BASELINE: ExpectedBy.LISTING, ExpectedBy.LISTING: ExpectedBy.BASELINE}
+"""For each of the two, the other one that can report the same key."""
 
 
 def is_lost_key(finding: StoredFinding) -> bool:
@@ -46,6 +59,51 @@ def dismissed_loss_ids(records: Iterable[Mapping[str, Any]], cluster_ids: Collec
     """Return the losses that these records of the journal have dismissed for any of the clusters."""
     own_records = (record for record in records if record.get("cluster") in cluster_ids)
     return {loss_id for record in own_records for loss_id in record.get("losses", ())}
+
+
+def lost_key_of(finding: StoredFinding) -> SeenKey:
+    """Return what is known of a lost key; only its name if release 0.11.0 or an earlier one has reported it."""
+    try:
+        return read_as(SeenKey, finding.details)
+    except ValueError:
+        return SeenKey(label=finding.name)
+
+
+def may_be_same(first: SeenKey, second: SeenKey) -> bool:
+    """Return whether a listing and a baseline can mean the same key. An empty class or check value is unknown."""
+    pairs = ((first.object_class, second.object_class), (first.check_value, second.check_value))
+    return first.label == second.label and all(one == other or not (one and other) for one, other in pairs)
+
+
+def with_twins(dismissed: Sequence[StoredFinding], findings: Iterable[StoredFinding]) -> list[StoredFinding]:
+    """Return the dismissed findings, and those in which a listing or a baseline reports the same lost keys."""
+    keys = {cause: [lost_key_of(loss) for loss in dismissed if loss.cause == cause] for cause in _TWIN_CAUSES}
+    others = (finding for finding in findings if finding.cause in _TWIN_CAUSES and finding not in dismissed)
+    twins = (
+        finding
+        for finding in others
+        if any(may_be_same(lost_key_of(finding), key) for key in keys[_TWIN_CAUSES[finding.cause]])
+    )
+    return [*dismissed, *twins]
+
+
+def dismissal_fields(dismissed: Sequence[StoredFinding]) -> dict[str, object]:
+    """Return what the journal's record of a dismissal says of lost keys, so that no later check reports them again."""
+    keys = {cause: [lost_key_of(loss) for loss in dismissed if loss.cause == cause] for cause in _TWIN_CAUSES}
+    return {
+        "losses": [loss_id_of(finding) for finding in dismissed if is_lost_key(finding)],
+        "lost_keys": json_value({str(cause): keys[cause] for cause in keys if keys[cause]}),
+    }
+
+
+def dismissed_keys(
+    records: Iterable[Mapping[str, Any]], cluster_ids: Collection[str], reported_by: ExpectedBy
+) -> Iterator[SeenKey]:
+    """Yield the lost keys that these records of the journal have dismissed for any of the clusters."""
+    for record in records:
+        if record.get("cluster") in cluster_ids:
+            with suppress(KeyError, TypeError, ValueError):  # it has no such key, or is garbled
+                yield from [read_as(SeenKey, key) for key in record["lost_keys"][reported_by]]
 
 
 def source_of(finding: StoredFinding) -> str:

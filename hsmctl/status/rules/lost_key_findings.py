@@ -19,7 +19,7 @@ def judge_lost_keys(facts: Facts) -> Iterator[Problem]:
     """Yield one problem for each baseline and key store with lost keys. It stays critical, however old it is."""
     losses_by_source: dict[str, list[OpenProblem]] = {}
     for problem in facts.open_problems:
-        if is_lost_key(problem.finding):
+        if is_lost_key(problem.finding) and problem.finding.cause != ExpectedBy.LISTING:
             losses_by_source.setdefault(source_of(problem.finding), []).append(problem)
     cluster_id = facts.cluster.cluster_id
     for source, losses in losses_by_source.items():

@@ -58,7 +58,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.cluster_findings import uncounted_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING, is_newer_than_gap
-from hsmctl.sync.rules.evidence.problem_findings import current_finding
+from hsmctl.sync.rules.evidence.problem_findings import current_finding, listed_losses
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.removing.surplus import loss_findings
 from hsmctl.token.rules.hsm_limits import limits
@@ -353,7 +353,11 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
     if the setting `retired_users` says that it is meant to be.
     """
     yield from judge_lost_keys(facts)
-    for loss in loss_findings(facts.open_problems, facts.cluster, facts.situation.roster, value_or(facts.backups, ())):
+    backups = value_or(facts.backups, ())
+    for loss in (
+        *listed_losses(facts.open_problems, facts.cluster.cluster_id, backups),
+        *loss_findings(facts.open_problems, facts.cluster, facts.situation.roster, backups),
+    ):
         yield _convert_finding(loss, loss.since)
     for problem in host_problems(facts):
         if problem.finding.subject.topic is Topic.CLIENT and not is_about_addresses(problem.finding):
@@ -371,7 +375,7 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
             continue
         if stored.subject.topic is Topic.LOGIN and stored.subject.name in facts.accepted_users:
             continue  # no check needs this login any more, so none could close it
-        finding = current_finding(problem, facts.cluster, value_or(facts.backups, ()))
+        finding = current_finding(problem, facts.cluster, backups)
         if finding and finding.troubles == (UserDefect.LOCKED,) and finding.name.lower() in facts.retired_users:
             continue
         if finding is None and stored.key:

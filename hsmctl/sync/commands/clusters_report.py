@@ -32,6 +32,7 @@ from hsmctl.sync.commands.evidence_report import (
 from hsmctl.sync.commands.replica_report import CHECK, SyncReport, comparison_check, comparison_document
 from hsmctl.sync.rules.checking.result import EvidenceResult
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
+from hsmctl.sync.rules.evidence.cluster_verdict import gone_keys_sentence
 from hsmctl.sync.rules.verdict import SyncVerdict, check_mark
 
 _SKIPPED = "skipped"
@@ -102,7 +103,8 @@ def _row(cluster_id: str, outcome: ClusterOutcome, names: ClusterNames, aws_requ
     row = replace(row, exit=outcome.exit_code)
     if isinstance(outcome, EvidenceResult):
         coverage = coverage_document(outcome, aws_requests)
-        says = f"{coverage.says}. {coverage.not_checked or ''}".removesuffix(" ").removesuffix(".")
+        sentences = (coverage.says, coverage.not_checked or "", gone_keys_sentence(coverage.gone_keys))
+        says = ". ".join(sentence.removesuffix(".") for sentence in sentences if sentence)
         return replace(row, verdict=coverage.verdict, says=says, coverage=coverage)
     return replace(
         row, verdict=outcome.verdict, says=outcome.says, comparison=comparison_document(outcome, aws_requests)
@@ -124,9 +126,9 @@ def _lines(report: ClustersReport, page: Page) -> Iterator[str]:
 def _cluster_lines(row: ClusterSyncRow, page: Page) -> Iterator[str]:
     """Yield the default output for one cluster: one line if it passed, else its problems.
 
-    A cluster that passed still shows its findings if a client host was skipped or the HSMs' counts differ. The note on
-    keys that were not listed ends the one line, or follows the problems. This output is a monitor's mail, so a
-    repair comes without its alternatives, which `status` and `-o wide` show.
+    A cluster that passed still shows its findings if a client host was skipped, a key is gone or the counts differ.
+    The note on keys that were not listed ends the one line, or follows the problems. This output is a monitor's
+    mail, so a repair comes without its alternatives, which `status` and `-o wide` show.
     """
     name = page.clusters.short(row.cluster_id)
     if row.coverage is None:
@@ -139,7 +141,7 @@ def _cluster_lines(row: ClusterSyncRow, page: Page) -> Iterator[str]:
     has_problems = bool(row.exit and row.coverage.findings)
     if not has_problems:
         yield f"{_mark(row).glyph} {name}: {row.coverage.says}. {unchecked_note}".strip()
-    if has_problems or row.coverage.skipped_hosts or _has_unequal_counts(row):
+    if has_problems or row.coverage.skipped_hosts or row.coverage.gone_keys or _has_unequal_counts(row):
         yield from coverage_problem_lines(row.coverage, page, is_brief=True)
     if has_problems and unchecked_note:
         yield f"{Mark.UNPROVEN.glyph} {name}: {unchecked_note}"

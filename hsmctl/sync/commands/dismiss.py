@@ -40,6 +40,8 @@ def dismiss(session: Session, name: str, cluster: str | None, reason: str, break
     "check" for an incomplete check, or "other-machines" for what a team's other machines have found on themselves. The
     problem no longer shows in `status` or blocks the removal of an HSM, until a check finds it again.
 
+    "lost-keys" names all keys that every HSM has lost, and "baseline" all that a baseline misses.
+
     A stored certificate that expires is named by its label, or by the fingerprint in `status`, and imported key
     material by its KMS key's alias or id. Both stay dismissed.
     """

@@ -38,7 +38,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     SyncSeverity,
     format_minute,
 )
-from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, HsmCounts
+from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, HsmCounts, gone_keys_sentence
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
 from hsmctl.sync.rules.evidence.unlisted_owners import owner_names
 from hsmctl.sync.rules.listing.key_scope import KeyScope
@@ -135,6 +135,8 @@ class CoverageDocument:
     compared: tuple[ComparedItem, ...]
     """What was found to agree, and what could not be checked."""
     hsms: tuple[HsmCounts, ...]
+    gone_keys: tuple[str, ...] = ()
+    """The keys that an earlier check listed and no HSM has, while their deletion is neither confirmed nor ruled out."""
 
 
 def coverage_document(result: EvidenceResult, aws_requests: int) -> CoverageDocument:
@@ -167,6 +169,7 @@ def coverage_document(result: EvidenceResult, aws_requests: int) -> CoverageDocu
         key_scope=evidence.key_scope,
         compared=report.compared,
         hsms=report.hsms,
+        gone_keys=report.gone_keys,
     )
 
 
@@ -227,8 +230,10 @@ def coverage_lines(coverage: CoverageDocument, page: Page) -> Iterator[str]:
 
 
 def coverage_problem_lines(coverage: CoverageDocument, page: Page, *, is_brief: bool = False) -> Iterator[str]:
-    """Yield the findings and the client hosts that were skipped, each with its next step."""
+    """Yield the findings, the keys that are gone, and the client hosts that were skipped, with their next steps."""
     yield from problem_lines(_problems(coverage, page, is_brief=is_brief))
+    if gone := gone_keys_sentence(coverage.gone_keys):
+        yield f"{Mark.UNPROVEN.glyph} {page.clusters.short(coverage.cluster_id)}: {gone}"
     yield from (
         f"{Mark.ATTENTION.glyph} Skipped a client host: {says}; used {coverage.host}" for says in coverage.skipped_hosts
     )
@@ -340,7 +345,7 @@ def coverage_check(coverage: CoverageDocument) -> MonitoringResult:
     figures = {"active": coverage.active, "findings": len(coverage.findings)}
     if coverage.keys is not None:
         figures["keys"] = coverage.keys
-    says = f"{coverage.says}. {coverage.checked}"
+    says = f"{coverage.says}. {coverage.checked} {gone_keys_sentence(coverage.gone_keys)}".rstrip()
     if first_findings:
         says = f"{coverage.verdict}: {first_findings}"
     check = MonitoringResult(level=SyncVerdict(coverage.verdict).level, says=says, figures=figures, cases=cases)

@@ -368,7 +368,8 @@ def _lines(report: SyncReport, page: Page) -> Iterator[str]:
     for cluster in report.clusters:
         has_same_hsms = {row.name for row in report.replicas} == {row.hsm_id for row in cluster.hsms}
         has_failed_alone = report.exit != ExitCode.OK and len(report.replicas) == 1
-        if (has_same_hsms or has_failed_alone) and not (cluster.findings or cluster.skipped_hosts or page.wide):
+        has_news = cluster.findings or cluster.skipped_hosts or cluster.gone_keys
+        if (has_same_hsms or has_failed_alone) and not (has_news or page.wide):
             continue  # its tick would repeat the verdict, or seem to contradict it
         yield ""
         yield f"{cluster.cluster_id}:"

@@ -63,10 +63,12 @@ from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.certificates import count_stored
+from hsmctl.state.rules.lost_keys import ExpectedBy
 from hsmctl.state.rules.observation import Memory, Observation, Sighting, Whose
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems, unclosed_problems
 from hsmctl.state.rules.roster import LONGEST_REPLACEMENT
 from hsmctl.sync.evidence.deletion_search import DeletionSearch
+from hsmctl.sync.evidence.gone_keys import GoneKeys
 from hsmctl.sync.evidence.healed_surpluses import HealedSurpluses
 from hsmctl.sync.evidence.host_retries import HostRetries
 from hsmctl.sync.evidence.new_hsms import new_hsms
@@ -104,7 +106,7 @@ from hsmctl.sync.rules.evidence.key_events import handle_of
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report
 from hsmctl.sync.rules.evidence.planned_gaps import allow_for_change, allow_for_gap, has_gap
-from hsmctl.sync.rules.evidence.problem_findings import current_finding, merge_with_earlier_checks
+from hsmctl.sync.rules.evidence.problem_findings import current_finding, listed_losses, merge_with_earlier_checks
 from hsmctl.sync.rules.evidence.refused_listings import with_unavailable_keys
 from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, logged_sighting
 from hsmctl.sync.rules.evidence.user_findings import with_lockout
@@ -319,7 +321,7 @@ class EvidenceChecks(Service):
         Args:
             began: When the check began to read.
             is_sync_check: Whether to put the verdict into the observation, and to report keys and users that an earlier
-                check reported and that no HSM lists any more.
+                check saw and that no HSM lists any more.
         """
         now = self.clock.now()
         problems = open_problems(memory.observations, cluster, now)
@@ -336,8 +338,12 @@ class EvidenceChecks(Service):
             position=memory.position + timedelta.resolution,
         )
         if is_sync_check:
-            if vanished := self.find_vanished(cluster, (*memory.observations, observation), deadline):
-                report = self._merge(cluster, judge(report.evidence, vanished), problems, now, deadline)
+            observation, gone_keys = self.use(GoneKeys).follow(report.evidence, observation, memory, began, deadline)
+            observations = (*memory.observations, observation)
+            vanished = self.find_vanished(cluster, observations, deadline)
+            if losses := [*self._find_lost_keys(cluster, observations, deadline), *vanished]:
+                report = self._merge(cluster, judge(report.evidence, losses), problems, now, deadline)
+            report = replace(report, gone_keys=gone_keys)
             observation = as_sync_check(observation, report, problems)
         observation = observation.in_context(self.context.name, [entry.name for entry in self.context.clients])
         evidence = report.evidence
@@ -473,18 +479,29 @@ class EvidenceChecks(Service):
         problems = [problem for problem in all_problems if problem.vanished_in]
         if not problems and not departed_surpluses(all_problems, cluster):
             return []
-        backups: Sequence[Backup] = ()
-        until = deadline_for_extras(self.clock, deadline)
-        try:
-            backups = run_within(
-                lambda: self.plane.backups(cluster.cluster_id), "AWS", clock=self.clock, deadline=until
-            )
-        except HsmctlError as error:
-            _logger.info("backups were not read: %s", error)
+        backups = self._backups(cluster, deadline)
         findings = (current_finding(problem, cluster, backups) for problem in problems)
         roster = self.connection.rosters.of(cluster).with_notes(observations)
         losses = loss_findings(all_problems, cluster, roster, backups)
         return [*{finding.identity: finding for finding in findings if finding}.values(), *losses]
+
+    def _find_lost_keys(
+        self, cluster: Cluster, observations: Sequence[Observation], deadline: float | None
+    ) -> list[SyncFinding]:
+        """Return findings for the keys that were once listed on every HSM, and that `GoneKeys` has stored as lost."""
+        problems = [
+            problem for problem in unclosed_problems(observations) if problem.finding.cause == ExpectedBy.LISTING
+        ]
+        return list(listed_losses(problems, cluster.cluster_id, self._backups(cluster, deadline))) if problems else []
+
+    def _backups(self, cluster: Cluster, deadline: float | None) -> Sequence[Backup]:
+        """Return the cluster's backups; none if AWS does not name them soon."""
+        until = deadline_for_extras(self.clock, deadline)
+        try:
+            return run_within(lambda: self.plane.backups(cluster.cluster_id), "AWS", clock=self.clock, deadline=until)
+        except HsmctlError as error:
+            _logger.info("backups were not read: %s", error)
+            return ()
 
     def _add_logs_and_ages(
         self,

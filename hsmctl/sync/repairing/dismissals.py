@@ -29,7 +29,7 @@ from hsmctl.state.rules.certificates import (
 )
 from hsmctl.state.rules.dismissal_names import dismissal_names
 from hsmctl.state.rules.kms_expiries import expiries_observation, stored_expiries
-from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, is_lost_key, loss_id_of
+from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, dismissal_fields, with_twins
 from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting
 from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.sync.removing.holds import check_reason
@@ -59,7 +59,7 @@ class Dismissals(Service):
         now = self.clock.now()
         memory = recall(self.connection.history, cluster_id, now)
         findings = [problem.finding for problem in open_problems(memory.observations, cluster, now)]
-        dismissed = [finding for finding in findings if name in dismissal_names(finding)]
+        dismissed = with_twins([finding for finding in findings if name in dismissal_names(finding)], findings)
         sentences = tuple(dict.fromkeys(finding.says for finding in dismissed))
         readings = certificate_readings(memory.observations)
         certificates = self._dismissible_certificates(readings.values(), name, by_label=not dismissed)
@@ -86,8 +86,9 @@ class Dismissals(Service):
             why = f"stored problems: {list_names(sorted(open_names)) or 'none'}"
             raise Conflict(what, why, Command("status", cluster=cluster_id))
         record = {"cluster": cluster_id, "reason": reason, "problems": sentences, "break_glass": break_glass}
-        loss_ids = [loss_id_of(finding) for finding in dismissed if is_lost_key(finding)]
-        self.journal.append(DISMISSAL_RECORD, {**record, "losses": loss_ids, "what": f"dismissed {name}: {reason}"})
+        self.journal.append(
+            DISMISSAL_RECORD, {**record, **dismissal_fields(dismissed), "what": f"dismissed {name}: {reason}"}
+        )
         # `sightings` says what became of each problem. `follows` is the position of the newest observation that was
         # read: a problem that another check has found since then stays open.
         observation = Observation(

@@ -1,6 +1,6 @@
 """Builds a baseline, the list of keys at one time, and finds what has changed since.
 
-If every HSM has lost the same key, the HSMs still agree; only `sync check --baseline` notices.
+If every HSM has lost the same key, the HSMs still agree. `sync check --baseline` notices that without audit logs.
 
 Keys are matched one to one: by name and value, then by value alone, then by name alone. Each crypto user is compared
 separately, so that the keys of one who cannot log in are not called missing.
@@ -18,8 +18,9 @@ from hashlib import sha256
 from itertools import chain, zip_longest
 from typing import NamedTuple
 
+from hsmctl.state.rules.observation import SeenKey
 from hsmctl.sync.rules.replicas.user_keys import added_keys_by_user
-from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind
+from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, text
 from hsmctl.token.rules.replica import Inventory, Reading, inventories_of
 
 
@@ -43,6 +44,14 @@ class BaselineKey(NamedTuple):
         """Return whether these are known to be different keys."""
         shared_methods = {*map(_method, self.fingerprints)} & {*map(_method, other.fingerprints)}
         return self._has_another_type(other) or (bool(shared_methods) and not self.has_value_of(other))
+
+    @property
+    def as_listed(self) -> SeenKey:
+        """The key in the words of cloudhsm-cli. It has no check value if the vendors of its tokens disagree."""
+        values = {material.digest for material in self.fingerprints if material.kind is MaterialKind.CHECK_VALUE}
+        check_value = f"0x{values.pop().hex()}" if len(values) == 1 else ""
+        identity = self.identity
+        return SeenKey(label=text(identity.label), object_class=identity.object_class, check_value=check_value)
 
     def _has_another_type(self, other: BaselineKey) -> bool:
         return len({self.key_type, other.key_type} - {""}) > 1

@@ -9,7 +9,8 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
-from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, dismissed_loss_ids
+from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, ExpectedBy, dismissed_keys, dismissed_loss_ids, may_be_same
+from hsmctl.state.rules.observation import SeenKey
 from hsmctl.sync.rules.checking.baseline import BaselineChanges, BaselineKey, KeyFate, KeyPool
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.key_record import key_of_inputs
@@ -28,6 +29,7 @@ def explain_losses(
     later_records = [record for record in records if datetime.fromisoformat(record["at"]) >= changes.taken_at]
     own_changes = _OwnChanges(later_records, replicas)
     dismissed_ids = dismissed_loss_ids(later_records, cluster_ids)
+    listed_losses = list(dismissed_keys(later_records, cluster_ids, ExpectedBy.LISTING))
     new_keys = KeyPool(changes.new_keys)
 
     explained = {}
@@ -38,10 +40,20 @@ def explain_losses(
             explained[loss] = replace(loss, fate=KeyFate.RENAMED, renamed_to=renamed.identity)
         elif person := own_changes.take_deletion(loss.key, names):
             explained[loss] = replace(loss, fate=KeyFate.DELETED, deleted_by=person)
-        elif loss.loss_id in dismissed_ids:
+        elif _take_listed_loss(listed_losses, loss.key, names) or loss.loss_id in dismissed_ids:
             explained[loss] = replace(loss, fate=KeyFate.DISMISSED)
     differences = tuple(explained.get(difference, difference) for difference in changes.differences)
     return replace(changes, differences=differences, new_keys=tuple(new_keys.unmatched.elements()))
+
+
+def _take_listed_loss(listed_losses: list[SeenKey], key: BaselineKey, names: Sequence[Identity]) -> bool:
+    """Return whether the key is among those that a listing had reported, and take it out: each explains one key."""
+    forms = [key._replace(identity=name).as_listed for name in names]
+    for listed in listed_losses:
+        if any(may_be_same(listed, form) for form in forms):
+            listed_losses.remove(listed)
+            return True
+    return False
 
 
 class _OwnChanges:

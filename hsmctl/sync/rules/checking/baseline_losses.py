@@ -35,7 +35,7 @@ def observe_baseline(result: ComparisonResult, path: str, earlier: Memory, now: 
         fate = "has another value" if loss.is_replaced else "is gone"
         says = f"Key {short_label(name)} {fate} since the baseline of {instant(changes.taken_at)}"
         if name not in disputed_names:
-            findings.append(ExpectedBy.BASELINE.finding(path, name, loss.loss_id, says))
+            findings.append(ExpectedBy.BASELINE.finding(path, name, loss.loss_id, says, loss.key.as_listed))
     subjects = () if changes.unread_users else (ExpectedBy.BASELINE.subject(path),)
     scope = Scope(subjects=frozenset(subjects))
     observation = Observation(at=now, scope=scope, findings=tuple(findings), sightings=_sightings(changes, earlier))

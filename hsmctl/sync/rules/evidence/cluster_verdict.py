@@ -14,7 +14,7 @@ from datetime import datetime
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.text_format import count_of_total, pluralize, user_names
+from hsmctl.base.text_format import count_of_total, list_names, pluralize, short_label, user_names
 from hsmctl.cluster.rules.count_gaps import gap_series
 from hsmctl.cluster.rules.lasting_gaps import GapTrend
 from hsmctl.cluster.rules.parking import Parking
@@ -87,6 +87,8 @@ class CoverageReport:
     """The cluster's open problems after this check, including those that it could not see."""
     parking: Parking | None = None
     """Set if the cluster was scaled to no HSMs, so that its keys exist only in a backup."""
+    gone_keys: tuple[str, ...] = ()
+    """The names of the keys that an earlier check listed and no HSM has, and whose deletion may yet be confirmed."""
     postponed_by: str = ""
     """Set if no key could be listed because the cluster is being parked or brought up: a clause that says so."""
 
@@ -151,11 +153,8 @@ class CoverageReport:
         """Return the verdict with the worst problem; without problems, the headline and which keys were not listed."""
         if self.problems:
             return f"{self.verdict}: {self.headline}"
-        if self.evidence.keys is None and not self.parking:
-            return f"{self.headline}. {self.not_checked.removesuffix('.')}"
-        if others := self._other_keys:
-            return f"{self.headline}. {others.removesuffix('.')}"
-        return self.headline
+        left_out = self.not_checked if self.evidence.keys is None and not self.parking else self._other_keys
+        return ". ".join(filter(None, (self.headline, left_out.removesuffix("."), gone_keys_sentence(self.gone_keys))))
 
     @property
     def checked(self) -> str:
@@ -229,6 +228,15 @@ class CoverageReport:
             )
             for hsm_id in evidence.active
         )
+
+
+def gone_keys_sentence(names: Sequence[str]) -> str:
+    """Return the one sentence about keys that are gone, without a period; empty if there are none."""
+    if not names:
+        return ""
+    labels = list_names([short_label(name) for name in dict.fromkeys(names)])
+    verb = "is" if len(names) == 1 else "are"
+    return f"{pluralize(len(names), 'key')} {verb} gone, and no audit log shows a deletion so far: {labels}"
 
 
 def _compared_items(evidence: ClusterEvidence, problems: Sequence[SyncFinding]) -> Iterator[ComparedItem]:

@@ -10,15 +10,16 @@ HSM. A check that reads each HSM separately is more reliable; the last finding o
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, HsmState
 from hsmctl.base.command import Blank, Command
-from hsmctl.base.text_format import list_names, short_label
+from hsmctl.base.text_format import list_names, printable, short_label
 from hsmctl.host.rules.user import UserDefect
 from hsmctl.state.rules.dismissal_names import advised_name
+from hsmctl.state.rules.lost_keys import ExpectedBy, lost_key_of, source_of
 from hsmctl.state.rules.observation import Observation
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -38,8 +39,10 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT, find_unlabelled
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.evidence.observed import is_about_anchor, is_cluster_problem
-from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, gone_value_holders
+from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, LOG_DELAY, gone_value_holders
 from hsmctl.sync.rules.evidence.stored_findings import from_details
+
+_EFFECT_OF_LOSS = "Applications that need it fail. It can be restored only while a backup has it."
 
 
 def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Backup] = ()) -> SyncFinding | None:
@@ -78,6 +81,47 @@ def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Ba
         repair="",
         steps=steps,
     )
+
+
+def listed_losses(problems: Sequence[OpenProblem], cluster_id: str, backups: Sequence[Backup]) -> Iterator[SyncFinding]:
+    """Yield a finding for each owner whose keys a check has listed, and that are gone without a logged deletion."""
+    losses_by_owner: dict[str, list[OpenProblem]] = {}
+    for problem in sorted(problems, key=lambda problem: (problem.found_in.at, problem.finding.name)):
+        if problem.finding.cause == ExpectedBy.LISTING:
+            losses_by_owner.setdefault(source_of(problem.finding), []).append(problem)
+    for owner, losses in losses_by_owner.items():
+        first = losses[0]
+        name, *other_names = dict.fromkeys(loss.finding.name for loss in losses)
+        says = "is lost: no HSM has it, and none logged its deletion"
+        if other_names:
+            says += f" (also {list_names([short_label(other) for other in other_names])})"
+        if backup_ids := _backups_between(backups, None, first.found_in.at - LOG_DELAY - CLOCKS_APART):
+            says += f" (backups that may have it: {list_names(backup_ids)})"
+        yield SyncFinding(
+            EvidenceKind.KEY,
+            name,
+            says,
+            SyncSeverity.DRIFT,
+            EvidenceLevel.LOGIN,
+            headline=f"Key {short_label(name)} of {printable(owner)} {says}",
+            cause=GONE,
+            since=first.found_in.at,
+            effect=_EFFECT_OF_LOSS,
+            references=tuple(lost_key_of(loss.finding).reference for loss in losses),
+            clues=(Clue("It is no longer listed", f"{first.finding.says}.", ClueSource.CLI),),
+            steps=tuple(replace(step, due=True) for step in _loss_steps(ExpectedBy.LISTING, cluster_id)),
+            listed_by=owner,
+        )
+
+
+def _loss_steps(name: str, cluster_id: str) -> list[NextStep]:
+    """Return the steps for a lost key or user, given the name that dismisses its problem."""
+    dismiss = Command("sync dismiss", str(name), cluster=cluster_id, options={"--reason": "it is not needed"})
+    advice = "Keep one from expiring, and restore it into a new cluster: hsmctl help recovery"
+    return [
+        NextStep(StepAction.REPAIR, "Find a backup that has it", advice, Command("backup list", cluster=cluster_id)),
+        NextStep(StepAction.RELEASE, "Dismiss the problem", "Only if it is no longer needed.", dismiss),
+    ]
 
 
 def _gone_holders(problem: OpenProblem, cluster: Cluster) -> tuple[str, ...]:
@@ -287,13 +331,7 @@ def _vanished_finding(
         EvidenceLevel.LOGIN,
         listed_by=stored_finding.subject.name,
     )
-    name = advised_name(stored_finding)
-    dismiss = Command("sync dismiss", name, cluster=cluster_id, options={"--reason": "it is not needed"})
-    advice = "Keep one from expiring, and restore it into a new cluster: hsmctl help recovery"
-    steps = [
-        NextStep(StepAction.REPAIR, "Find a backup that has it", advice, Command("backup list", cluster=cluster_id)),
-        NextStep(StepAction.RELEASE, "Dismiss the problem", "Only if it is no longer needed.", dismiss),
-    ]
+    steps = _loss_steps(advised_name(stored_finding), cluster_id)
     severity = SyncSeverity.DRIFT
     says = "is lost: no HSM has it, and none logged its deletion"
     if problem.standing is ProblemStanding.VANISHED:
@@ -319,7 +357,7 @@ def _vanished_finding(
         headline=f"{finding.kind.capitalize()} {short_label(finding.name)} {says}",
         cause=GONE,
         since=missed_at,
-        effect="Applications that need it fail. It can be restored only while a backup has it.",
+        effect=_EFFECT_OF_LOSS,
         references=finding.references,
         facts=finding.facts,
         clues=(clue,),

@@ -1,0 +1,273 @@
+"""Follows each owner's keys from one listing to the next, to notice a key that all HSMs have lost.
+
+A key that its owner's next complete listing lacks is *gone*. Usually somebody has deleted it, and the audit logs soon
+show that. It is *lost* only if they would have shown its deletion, and do not.
+
+The logs' real format is unconfirmed, and a deletion in another format must raise no alarm. So an entry that may be one
+prevents "lost", until the cluster's own deletions have shown that hsmctl recognizes them.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
+
+from hsmctl.base.typed_json import read_as
+from hsmctl.cluster.rules.audit_log import OPCODES, SUCCESS, TOMBSTONE, AuditEntry, find_missing_entries
+from hsmctl.cluster.rules.hsm_log import HsmLog
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import FULL
+from hsmctl.state.rules.observation import Memory, Observation, SeenKey, Subject, Topic, keys_of
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.evidence.key_events import handle_of
+from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, LOG_DELAY, seen_key
+
+OWNED_KEYS = "owned_keys"
+"""The name of the detail that stores the `OwnedKeys`."""
+DELETE_USER = "CN_DELETE_USER"
+_SEARCHED_FOR = timedelta(hours=1)
+_KEPT_UNSEARCHED = timedelta(days=7)
+"""How long a gone key is kept while the logs cannot be read, or its owner does not list again."""
+_MOST_ABSENCES = 500
+"""Keeps the stored detail small on a busy cluster whose logs cannot be read."""
+_DELETING_WORDS = ("TOMBSTONE", "DESTROY", "DELETE", "ERASE", "REMOVE")
+_DELETE_QUORUM_TOKEN = "CN_DELETE_TOKEN"  # noqa: S105 - an opcode
+_SESSION_FIELD = "Session Handle"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyCheck:
+    """When a check logged in to list keys, and on which HSMs."""
+
+    began: datetime
+    ended: datetime
+    hsms: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OwnerListing:
+    """The keys of one owner that were the same on every HSM."""
+
+    check: KeyCheck
+    lines: str
+    """A line for each key; see `_line_of`. One text is faster to store and to compare than thousands of objects."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Absence:
+    """The keys of one owner that a check listed, and that the next one missed."""
+
+    owner: str
+    keys: tuple[SeenKey, ...]
+    listed: KeyCheck
+    missed: KeyCheck
+
+    @property
+    def since(self) -> datetime:
+        """The earliest time that the entry of their deletion can have."""
+        return self.listed.began - CLOCKS_APART
+
+    @property
+    def until(self) -> datetime:
+        """The latest such time. An entry outside these two is about another key with the same handle."""
+        return self.missed.ended + CLOCKS_APART
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OwnedKeys:
+    """What each check that lists keys passes on to the next."""
+
+    hsm_type: str = ""
+    listings: Mapping[str, OwnerListing] = field(default_factory=dict)
+    """The last complete listing of each owner."""
+    absences: tuple[Absence, ...] = ()
+    recognized: int = 0
+    """How many gone keys had a logged deletion."""
+    unexplained: int = 0
+    """How many had none, and could not be called lost either."""
+
+    def without(self, is_explained: Callable[[Absence, SeenKey], bool]) -> OwnedKeys:
+        """Return it without some of the gone keys."""
+        absences = (
+            replace(absence, keys=tuple(key for key in absence.keys if not is_explained(absence, key)))
+            for absence in self.absences
+        )
+        return replace(self, absences=tuple(absence for absence in absences if absence.keys))
+
+
+class PresentKeys:
+    """The token keys that a check has listed, whoever owns them."""
+
+    def __init__(self, keys: Iterable[ReportedKey]) -> None:
+        self._by_reference = {key.reference: _followed_key(key) for key in keys if key.token}
+        self._values = {(key.object_class, key.check_value) for key in self._by_reference.values() if key.check_value}
+
+    def __contains__(self, key: SeenKey) -> bool:
+        """Return whether a key of an earlier listing is among them, perhaps renamed or imported again.
+
+        References are reused, so one decides only if there are no two check values to compare. The HSMs may disagree
+        about a value, and another release of cloudhsm-cli may print one where there was none.
+        """
+        if (key.object_class, key.check_value) in self._values:
+            return True
+        present = self._by_reference.get(key.reference)
+        if present is None or (key.check_value and present.check_value):
+            return False
+        return not (key.check_value or present.check_value) or present.label in (key.label, "")
+
+
+def _followed_key(key: ReportedKey) -> SeenKey:
+    """Return what identifies a key. A check value of zeros is none: many keys could have it."""
+    seen = seen_key(key)
+    return replace(seen, check_value=seen.check_value.lower() if seen.check_value.strip("0xX") else "")
+
+
+def _line_of(key: SeenKey) -> str:
+    return "\t".join((key.reference, key.object_class, key.check_value, key.label))
+
+
+def _key_of(line: str, owner: str) -> SeenKey:
+    reference, object_class, check_value, label, *_ = (*line.split("\t", 3), "", "", "")
+    return SeenKey(label=label, reference=reference, object_class=object_class, check_value=check_value, owner=owner)
+
+
+def count_keys(absences: Iterable[Absence]) -> int:
+    """Return how many keys are gone."""
+    return sum(len(absence.keys) for absence in absences)
+
+
+def stored_keys(memory: Memory, hsm_type: str) -> OwnedKeys:
+    """Return what the last listing has passed on; nothing after a migration, which may change references and logs."""
+    details = (seen.details[OWNED_KEYS] for seen in reversed(memory.observations) if OWNED_KEYS in seen.details)
+    try:
+        stored = read_as(OwnedKeys, next(details, {}))
+    except ValueError:
+        return OwnedKeys(hsm_type=hsm_type)
+    return stored if stored.hsm_type == hsm_type else OwnedKeys(hsm_type=hsm_type)
+
+
+def covered_owners(owned: OwnedKeys, evidence: ClusterEvidence, observation: Observation) -> set[str]:
+    """Return the owners of whom a check has seen all keys: they have listed them, or no HSM has that user any more."""
+    subjects = observation.scope.subjects
+    owners = {user.lower() for user in evidence.as_users if keys_of(user) in subjects}
+    if Subject(Topic.USERS) in subjects:
+        known_owners = {*owned.listings, *(absence.owner for absence in owned.absences)}
+        owners |= known_owners - {user.name.lower() for user in evidence.users or ()}
+    return owners
+
+
+def after_listing(owned: OwnedKeys, keys: Sequence[ReportedKey], owners: Collection[str], check: KeyCheck) -> OwnedKeys:
+    """Replace the listings of these owners, and add the keys that they no longer have to the absences.
+
+    A key about which the HSMs disagree is left out, because it has a problem of its own.
+    """
+    lines_by_owner = defaultdict(list)
+    for key in keys:
+        if key.token and key.coverage == FULL and not key.differing:
+            lines_by_owner[key.owner.lower()].append(_line_of(_followed_key(key)))
+    listings = dict(owned.listings)
+    absences = list(owned.absences)
+    for owner in sorted(owners):
+        lines = lines_by_owner[owner]
+        earlier = listings.pop(owner, None)
+        if earlier and (gone_lines := {*earlier.lines.split("\n")}.difference(lines)):
+            gone = tuple(_key_of(line, owner) for line in sorted(gone_lines))
+            absences.append(Absence(owner=owner, keys=gone, listed=earlier.check, missed=check))
+        if lines:
+            listings[owner] = OwnerListing(check=check, lines="\n".join(lines))
+    owned = replace(owned, listings=listings, absences=tuple(absences))
+    if not absences:
+        return owned
+    present = PresentKeys(keys)
+    return owned.without(lambda _, key: key in present)
+
+
+def after_deletions(owned: OwnedKeys, entries: Iterable[AuditEntry]) -> OwnedKeys:
+    """Forget the gone keys whose deletion, or that of their owner, is among these entries."""
+    times: dict[int | str, list[datetime]] = defaultdict(list)
+    for entry in entries:
+        if entry.code == SUCCESS and entry.opcode == TOMBSTONE:
+            for handle in entry.handles:
+                times[handle].append(entry.at)
+        elif entry.code == SUCCESS and entry.opcode == DELETE_USER:
+            times[entry.user.lower()].append(entry.at)
+
+    def was_deleted(handle_or_user: int | str, absence: Absence) -> bool:
+        return any(absence.since <= at <= absence.until for at in times.get(handle_or_user, ()))
+
+    rest = owned.without(lambda absence, key: was_deleted(handle_of(key.reference), absence))
+    rest = replace(rest, recognized=owned.recognized + count_keys(owned.absences) - count_keys(rest.absences))
+    return rest.without(lambda absence, _: was_deleted(absence.owner, absence))
+
+
+def overdue_absences(owned: OwnedKeys, owners: Collection[str], check: KeyCheck) -> list[Absence]:
+    """Return the absences that this check has confirmed, and whose deletions should be in the logs by now."""
+    confirmed = (absence for absence in owned.absences if absence.owner in owners)
+    return [absence for absence in confirmed if check.began - absence.missed.began >= LOG_DELAY]
+
+
+def find_losses(owned: OwnedKeys, overdue: Sequence[Absence], logs: Mapping[str, HsmLog]) -> list[Absence]:
+    """Return the overdue absences whose deletions the logs of all present and former HSMs would have shown."""
+    are_recognized = owned.recognized >= owned.unexplained + count_keys(overdue)
+    return [
+        absence
+        for absence in overdue
+        if _are_whole(logs, absence) and (are_recognized or not _may_have_deletion(logs.values(), absence))
+    ]
+
+
+def _are_whole(logs: Mapping[str, HsmLog], absence: Absence) -> bool:
+    """Return whether the logs have no gap from the login of one check to that of the next.
+
+    Every HSM logs a login. So a log that begins after the first check has expired, and one that ends before the second
+    is late. No clock is allowed to be wrong here, because the deletion can be within seconds of either.
+    """
+    for log in logs.values():
+        gaps = find_missing_entries(log.entries)
+        if log.doubt or any(gap.after <= absence.until and gap.before >= absence.since for gap in gaps):
+            return False
+    first_logs = (logs[hsm_id] for hsm_id in absence.listed.hsms)
+    if not all(log.entries and log.entries[0].at <= absence.listed.ended for log in first_logs):
+        return False
+    return all(logs[hsm_id].reaches(absence.missed.began) for hsm_id in absence.missed.hsms)
+
+
+def _may_have_deletion(logs: Iterable[HsmLog], absence: Absence) -> bool:
+    """Return whether an entry of that time may be a deletion. Of a frequent opcode, not all entries were fetched."""
+    return any(
+        _may_be_deletion(entry)
+        for log in logs
+        for entry in log.entries
+        if absence.since <= entry.at <= absence.until or entry.opcode in log.left_out
+    )
+
+
+def _may_be_deletion(entry: AuditEntry) -> bool:
+    """Return whether its opcode sounds like one, or is unknown and seems to be about a key."""
+    if any(word in entry.opcode.upper() for word in _DELETING_WORDS):
+        return entry.opcode != _DELETE_QUORUM_TOKEN
+    has_handle = any("handle" in name.lower() for name in entry.field_names if name != _SESSION_FIELD)
+    return entry.opcode not in OPCODES and (has_handle or bool(entry.handles))
+
+
+def after_search(
+    owned: OwnedKeys, searched: Collection[Absence], losses: Collection[Absence], check: KeyCheck
+) -> OwnedKeys:
+    """Return what the next check has to follow: neither the losses, nor what was sought for long enough.
+
+    Args:
+        searched: The overdue absences for which this check could read all logs.
+    """
+    kept = []
+    unexplained = owned.unexplained
+    for absence in owned.absences:
+        age = check.began - absence.missed.began
+        if absence in losses:
+            continue
+        if absence in searched and age >= _SEARCHED_FOR:
+            unexplained += len(absence.keys)
+        elif age < _KEPT_UNSEARCHED:
+            kept.append(absence)
+    return replace(owned, absences=tuple(kept[-_MOST_ABSENCES:]), unexplained=unexplained)
