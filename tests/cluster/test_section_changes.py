@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import shutil
 from dataclasses import replace
 
 import pytest
@@ -80,6 +81,21 @@ def test_a_read_only_file_does_not_stop_the_renaming(tmp_path):
 )
 def test_a_plan_warns_of_other_settings_that_depend_on_the_name(tmp_path, sections, warning):
     assert warning in world_with(tmp_path, sections).run("cluster", "tag", CLUSTER, "Name=billing", "--dry-run").out
+
+
+@pytest.mark.parametrize("setting", ['passwords.anna = { file = "PLACE" }', 'customer_ca = "PLACE"'])
+@pytest.mark.parametrize("words", [("tag", CLUSTER, "Name=billing"), ("untag", CLUSTER, "Name")], ids=["tag", "untag"])
+def test_a_renaming_that_loses_a_password_or_the_ca_is_refused_until_it_is_copied(tmp_path, setting, words):
+    line = setting.replace("PLACE", f"{tmp_path}/{{cluster}}.txt")
+    world = world_with(tmp_path, f"[context.prod.cluster.orders]\n{line}\n")
+    assert world.run("cluster", *words, "--dry-run").code == ExitCode.OK
+    (tmp_path / "orders.txt").write_text("a-password")
+    (tmp_path / "orders.txt").chmod(0o600)
+    refused = world.run("cluster", *words)
+    assert refused.code == ExitCode.CONFLICT
+    assert world.run("cluster", *words, "--dry-run", "--allow-break", "unused").code == ExitCode.OK
+    shutil.copy(*re.search(r"first copy (?:file )?(\S+) to (?:file )?(\S+);", refused.err).groups())
+    assert world.run("cluster", *words).code == ExitCode.OK
 
 
 def test_a_section_that_matches_nothing_comes_with_its_fix(tmp_path):

@@ -15,6 +15,7 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import (
     ChangeOptions,
     changes,
+    may_break,
     override_options,
     run_change,
     saves_settings,
@@ -167,6 +168,7 @@ def wait(session: Session, cluster: str | None, state: str) -> int:
 @click.argument("cluster", type=CLUSTER_NAME)
 @click.argument("tags", nargs=-1, required=True, metavar="NAME=VALUE...")
 @changes
+@may_break
 def tag(session: Session, cluster: str, tags: tuple[str, ...], options: ChangeOptions) -> int:
     """Set tags of a cluster. If it gets another Name, its section of the context is renamed too."""
     return run_change(
@@ -182,6 +184,7 @@ def tag(session: Session, cluster: str, tags: tuple[str, ...], options: ChangeOp
 @click.argument("cluster", type=CLUSTER_NAME)
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @changes
+@may_break
 def untag(session: Session, cluster: str, names: tuple[str, ...], options: ChangeOptions) -> int:
     """Remove tags from a cluster."""
     return run_change(
