@@ -61,3 +61,11 @@ def test_no_command_advises_a_repair_of_a_key(world, change):
         assert not WRONG_CAUSE.search(ran.out + ran.err), line
     assert "does not report" in ran.err
     assert run(world, "sync check --via login").code in (ExitCode.UNKNOWN, ExitCode.PARTIAL)
+
+
+@pytest.mark.parametrize(("member", "rule"), [("coverage", "US-01"), ("role", "US-01"), ("role", "US-04")])
+def test_a_rule_about_admins_is_unknown(world, member, rule):
+    leave_out(world, member)
+    ran = run(world, f"posture check --rule {rule}")
+    assert ran.code in (ExitCode.UNKNOWN, ExitCode.PARTIAL)
+    assert "does not report" in ran.out

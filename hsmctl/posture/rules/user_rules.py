@@ -26,6 +26,8 @@ from hsmctl.host.rules.user import (
     ENABLED,
     FULL,
     KMS_USER,
+    UNKNOWN,
+    UNREPORTED_FIX,
     HsmUser,
     Role,
     UserDefect,
@@ -44,6 +46,7 @@ from hsmctl.token.rules.hsm_types import type_named
 _REQUIRED_QUORUMS = {QuorumTopic.QUORUM: "changes to quorum values", QuorumTopic.USER: "user changes"}
 """The services that should have a quorum, each with the words for what its quorum protects."""
 _ADVISED_QUORUM = 2
+_UNREPORTED_ADMIN = "cloudhsm-cli does not report the role, lock or coverage of every admin"
 
 
 @cluster_rule(
@@ -64,11 +67,17 @@ def check_admin_count(report: CoverageReport, facts: ClusterFacts) -> Iterator[P
     says = f"{'only ' if len(names) == 1 else ''}{pluralize(len(names), 'admin')} can log in on every HSM"
     if len(names) > 1:
         yield kept(f"{says}: {', '.join(names)}")
+    elif _has_unreported_admin(report.evidence.users):
+        yield unknown(_UNREPORTED_ADMIN, fix=UNREPORTED_FIX)
     else:
         yield broken(
             says,
             fix=_with_admin_options(_create_user_command(Role.ADMIN), report, facts, _user_bundle(report, "admin")),
         )
+
+
+def _has_unreported_admin(users: Sequence[HsmUser]) -> bool:
+    return any(user.role in (Role.ADMIN, UNKNOWN) and user.troubles == (UserDefect.UNKNOWN,) for user in users)
 
 
 def _usable_users(users: Sequence[HsmUser]) -> list[HsmUser]:
@@ -228,6 +237,8 @@ def check_admin_mfa(report: CoverageReport, facts: ClusterFacts) -> Iterator[Pos
     if report.evidence.users is None:
         return iter((_unread_finding(report, facts),))
     admin_users = [user for user in report.evidence.users if user.role == Role.ADMIN]
+    if any(user.role == UNKNOWN for user in report.evidence.users):
+        return iter((unknown(_UNREPORTED_ADMIN, fix=UNREPORTED_FIX),))
     if not admin_users:
         return iter((not_applicable("no admin is activated"),))
     findings = (
