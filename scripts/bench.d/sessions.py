@@ -1,6 +1,7 @@
 """Sessions and seconds of the main commands, if each session to a client host takes 3 s to start.
 
-The lab has three HSMs and two hosts, which are reached through `exec`. For the repair, one HSM has failed.
+The lab has three HSMs and two hosts, which are reached through `exec`. For the repair, one HSM has failed. It runs
+once; the other times are medians of runs taken in turn.
 
     scripts/bench sessions [OTHER]    with the path of another hsmctl, runs each command with that too
 """
@@ -9,10 +10,12 @@ import os
 import re
 import sys
 from collections import Counter
+from collections.abc import Sequence
 
-from measuring import HSMCTL, ScratchLab, run, scratch_lab, show
+from measuring import HSMCTL, Cost, ScratchLab, median, run, scratch_lab, show
 
 START_SECONDS = 3
+ROUNDS = 3
 SESSION = """#!/bin/sh
 echo "$1" >>{folder}/sessions
 sleep {seconds}
@@ -32,16 +35,18 @@ def main() -> None:
         print(f"each session takes {START_SECONDS} s to start (goal: a check opens at most 2 to a host)")
         for what, words in {
             "sync check": ["sync", "check"],
+            "--via each-hsm": ["sync", "check", "--via", "each-hsm"],
             "key sign": ["key", "sign", "signer", message, "--out", "-"],
             "net probe": ["net", "probe"],
         }.items():
-            for suffix, program in programs.items():
-                measure(lab, what + suffix, [program, *words])
+            rounds = [[measure(lab, [program, *words]) for program in programs.values()] for _ in range(ROUNDS)]
+            for suffix, runs in zip(programs, zip(*rounds, strict=True), strict=True):
+                report(what + suffix, runs)
         for suffix, program in programs.items():
             hsm = lab.output("hsm", "list", "-o", "name").split()[0]
             run([HSMCTL, "lab", "fault", "inject", "node-down", "--hsm", hsm], lab.env)
             words = ["hsm", "replace", hsm, "--repair", "--update-clients", "--confirm", lab.clusters[0][-6:]]
-            measure(lab, "a repair" + suffix, [program, *words])
+            report("a repair" + suffix, [measure(lab, [program, *words])])
 
 
 def use_exec(lab: ScratchLab) -> None:
@@ -54,13 +59,18 @@ def use_exec(lab: ScratchLab) -> None:
     )
 
 
-def measure(lab: ScratchLab, what: str, command: list[object]) -> None:
+def measure(lab: ScratchLab, command: list[object]) -> tuple[Cost, Counter[str]]:
+    """The cost of a command, and its sessions by host."""
     log = lab.folder / "sessions"
     log.write_text("")
-    cost = run(command, lab.fresh_runner())
-    by_host = Counter(sorted(log.read_text().split()))
-    counts = ", ".join(f"{host} {count}" for host, count in by_host.items())
-    show(what, cost, f"sessions: {by_host.total()} ({counts})")
+    return run(command, lab.fresh_runner()), Counter(sorted(log.read_text().split()))
+
+
+def report(what: str, runs: Sequence[tuple[Cost, Counter[str]]]) -> None:
+    costs, sessions = zip(*runs, strict=True)
+    most = max(sessions, key=Counter.total)
+    counts = ", ".join(f"{host} {count}" for host, count in most.items())
+    show(what, median(costs), f"sessions: {most.total()} ({counts})")
 
 
 if __name__ == "__main__":

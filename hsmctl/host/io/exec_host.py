@@ -65,7 +65,7 @@ class ExecHost:
         self._closed = threading.Event()
         self._multiplexed = self._start_multiplexer(deadline) if self._sessions.has("python3", deadline) else None
         if self._multiplexed:
-            self._shells = FramedShells(name, self._start_shell, no_shell_fix, terminal_fix)
+            self._shells = FramedShells(name, self._start_shell, no_shell_fix, terminal_fix, has_python=True)
 
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command."""

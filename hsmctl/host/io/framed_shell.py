@@ -45,11 +45,11 @@ except OSError:
 """
 """Runs a shell command in a terminal, which hangs up when standard input ends."""
 _LIST_PROGRAMS = (
-    "$(python3 -I -S -c '' </dev/null >/dev/null 2>&1 && echo python3;"
-    " command -v script >/dev/null && echo script; [ -t 0 ] && echo terminal)"
+    "$(python3 -I -S -c '' </dev/null >/dev/null 2>&1 && echo python3; command -v script >/dev/null && echo script)"
 )
-"""Shell code that prints which of `python3` and `script` work, and `terminal` if the shell has one. Python is really
-started, because a python3 on the PATH can be a pyenv shim with no Python behind it."""
+"""Shell code that prints which of `python3` and `script` work. Python is really started, because a python3 on the
+PATH can be a pyenv shim with no Python behind it."""
+_TEST_TERMINAL = "$([ -t 0 ] && echo terminal)"
 _WAIT_OR_END = (
     "program=$!; exec 2>/dev/null; { read -r line <&4; kill $program; } >/dev/null 3>&- &"
     ' wait $program; echo " $?"; kill -9 $!; wait'
@@ -156,12 +156,14 @@ class FramedShells:
         terminal_fix: str,
         *,
         runs_in_terminal: bool = False,
+        has_python: bool = False,
     ) -> None:
         """Prepare the pool without starting a shell.
 
         Args:
             start_shell: Starts `sh` on the host before a deadline.
             runs_in_terminal: Allow `run` in such a shell. `open_process` is always refused there.
+            has_python: That python3 works is known, so no shell spends the time to try it.
         """
         self._host = host
         self._start_shell = start_shell
@@ -169,6 +171,7 @@ class FramedShells:
         self._terminal_fix = terminal_fix
         self._runs_in_terminal = runs_in_terminal
         self._marker = f"hsmctl-{secrets.token_hex(8)}"
+        self._list_programs = "python3" if has_python else _LIST_PROGRAMS
         self._programs: list[str] = []
         self._started: set[FramedSession] = set()
         self._idle: list[FramedSession] = []
@@ -284,7 +287,7 @@ class FramedShells:
         deadline = deadline_for_answer(deadline)
         shell = FramedSession(self._start_shell(deadline), self._started)
         # bash inherits options such as xtrace, which prints the input. The quotes tell an echo from the answer.
-        shell.send(f"set +evx; echo {self._marker}'' sh {_LIST_PROGRAMS}\n".encode(), deadline)
+        shell.send(f"set +evx; echo {self._marker}'' sh {self._list_programs} {_TEST_TERMINAL}\n".encode(), deadline)
         self._skip_greeting(shell, f"{self._marker} ", deadline)
         self._programs = self.read_until(shell, "\n", "sh", deadline).decode(errors="replace").split()
         if "terminal" not in self._programs:
