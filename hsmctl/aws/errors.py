@@ -17,7 +17,7 @@ from hsmctl.aws.denials import denial_hint, overriding_policy
 from hsmctl.aws.foreign_answers import not_from_aws
 from hsmctl.aws.iam_policy import roles_allowing
 from hsmctl.base.aws_profiles import invalid_aws_file
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, LiteralAwsCommand, join_text
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, LiteralAwsCommand, ShellCommand, join_text
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, NoAwsLocation, Unreachable, UsageError
 from hsmctl.base.extras import package_install_command
 from hsmctl.base.progress import waiting_on
@@ -100,7 +100,9 @@ _S3_TRANSIENT = frozenset(
 """The error codes of S3 that mean a temporary failure, whatever their HTTP status."""
 _PROFILE_HINT = "correct the profile in ~/.aws/config"
 _REGION_HINT = "enable the region in the AWS console (Account, AWS Regions), or leave it out"
-_CREDENTIALS_HINT = "check the context's access key; for a profile: aws sso login, or aws configure"
+_CREDENTIALS_HINT = (
+    "check the context's access key; for a profile: " + ShellCommand("aws sso login") + ", or aws configure"
+)
 FIX = "hsmctl:fix"
 """The key under which `sign_in.py` adds a hint to AWS's error response: how to replace the refused credentials."""
 _TRANSIENT = ("Throttl", "TooManyRequests", "LimitExceeded", "Timeout", "Internal", "Unavailable", "Busy", "Concurrent")
@@ -191,7 +193,9 @@ def _missing_crt() -> UsageError:
 
     command = package_install_command(f"botocore[crt]=={botocore.__version__}")
     why = "this sign-in needs the package awscrt, as every profile of aws login does"
-    return UsageError("AWS configuration", why, f"{command} (or see credential_process in: hsmctl help configuration)")
+    return UsageError(
+        "AWS configuration", why, ShellCommand(command) + ", or see credential_process in: hsmctl help configuration"
+    )
 
 
 def _iam_hint(action: str) -> str:

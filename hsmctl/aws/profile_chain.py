@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Self
 
 from hsmctl.aws.role_cache import FOLDER
-from hsmctl.base.command import LiteralAwsCommand
+from hsmctl.base.command import LiteralAwsCommand, ShellCommand
 from hsmctl.base.text_format import shell_word
 
 
@@ -58,7 +58,8 @@ class ProfileChain:
             return f"renew the access key of profile {self.source} in ~/.aws/credentials"
         if "role_arn" in settings:
             return f"check the source of the credentials of profile {self.source} in ~/.aws/config"
-        return "choose a profile that has credentials, or make one: aws configure sso, or aws configure"
+        configure = ShellCommand("aws configure sso")
+        return "choose a profile that has credentials, or make one: " + configure + ", or aws configure"
 
     def refusal_hint(self, method: str) -> str:
         """Return the hint for refused credentials. `method` is botocore's name for their origin."""

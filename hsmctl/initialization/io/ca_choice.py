@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from hsmctl.base.clock import Clock
+from hsmctl.base.command import ShellCommand
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.output_files import check_outputs, write_output
 from hsmctl.base.pem import pem_blocks, read_certificates
@@ -57,8 +58,8 @@ def _check_encrypted(path: str) -> None:
     if "ENCRYPTED" not in pem:
         encrypted = shell_word(f"{path}.encrypted")
         why = "it is not encrypted, so anyone who can read the file could sign cluster certificates"
-        fix = f"run openssl pkcs8 -topk8 -in {shell_word(path)} -out {encrypted}, then use --ca-key {encrypted}"
-        raise Conflict("the CA's key is refused", why, fix)
+        encrypt = ShellCommand(f"openssl pkcs8 -topk8 -in {shell_word(path)} -out {encrypted}")
+        raise Conflict("the CA's key is refused", why, "run " + encrypt + f", then use --ca-key {encrypted}")
 
 
 def _has_new_key(choice: CaChoice) -> bool:

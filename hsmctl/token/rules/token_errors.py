@@ -57,7 +57,7 @@ _MOST_LINES = 3
 _LONGEST_LINE = 200
 """The most characters that an error shows of one line of a library's error output."""
 _DIAGNOSIS = {
-    LibraryKind.SOFTHSM: "check SOFTHSM2_CONF and its folder: softhsm2-util --show-slots; the reason is in syslog",
+    LibraryKind.SOFTHSM: "the reason is in syslog; check SOFTHSM2_CONF and its folder: softhsm2-util --show-slots",
     LibraryKind.OTHER: "add -vv to see the library's output; "
     + Command("token show", cluster=SAME_CLUSTER)
     + " lists its mechanisms",
