@@ -1,6 +1,4 @@
-"""Every action that the source names is in a policy that `iam policy` can print. `slow/test_printed_policies.py` runs
-the commands.
-"""
+"""Every action that the source requests is in a policy that `iam policy` can print."""
 
 import re
 from dataclasses import replace
