@@ -18,7 +18,7 @@ from hsmctl.screens.widgets.password_fields import PasswordFields
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import Frame, Window, button_row
 
-_ABOUT = "Type each one twice, and keep it safe: hsmctl saves it nowhere. The plan starts when you go on."
+_ABOUT = "Type each one twice, and keep it safe. Nothing has been changed or bought yet."
 
 
 class NewPasswordWindow(Window[dict[SecretQuestion, Secret] | None]):

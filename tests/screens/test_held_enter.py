@@ -7,11 +7,13 @@ from support.screens.stage import opened
 from textual.events import Key
 
 from hsmctl.app.form_fields import Form, FormAnswer
+from hsmctl.app.plan_secrets import SecretQuestion
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.widgets.allow_window import AllowWindow
 from hsmctl.screens.widgets.form_window import FormWindow
+from hsmctl.screens.widgets.new_password_window import NewPasswordWindow
 from hsmctl.screens.widgets.password_window import PasswordWindow
 from hsmctl.screens.widgets.quit_window import QuitWindow
 from hsmctl.screens.widgets.reason_window import ReasonWindow
@@ -24,11 +26,20 @@ FORM = Form(path=("key", "generate"), title="Generate key", help="", fields=(), 
 WINDOWS = {
     "AllowWindow": lambda app: AllowWindow(app.session.arming, "lab"),
     "FormWindow": lambda _: FormWindow(FORM, {}, lambda _: FormAnswer()),
+    "NewPasswordWindow": lambda _: new_password_window(),
     "PasswordWindow": lambda _: PasswordWindow(Prompt(PromptKind.PASSWORD, "admin"), "check the plan"),
     "QuitWindow": lambda _: QuitWindow((), ("key generate",)),
     "ReasonWindow": lambda _: ReasonWindow("Release the hold", (), "Release", "it is replaced"),
     "StopWindow": lambda app: stop_window(app.session),
 }
+
+
+def new_password_window():
+    question = SecretQuestion(prompt=Prompt(PromptKind.NEW_PASSWORD, "bob"), is_new=True)
+    window = NewPasswordWindow([question], where="lab", verb="Apply")
+    for field in window._passwords.blank:
+        field.value = "correct horse"
+    return window
 
 
 def stop_window(session):

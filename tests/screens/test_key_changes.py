@@ -33,7 +33,7 @@ async def test_a_deletion_ends_without_a_window_and_its_failed_check_offers_to_d
         await stage.sees("or first: disable the keys", " f  Disable key")
         await stage.pilot.press("f")
         await stage.sees("Disable 2 keys")
-        await stage.pilot.press("escape", "enter", "x", "enter", *CLUSTER[-6:], "enter")
+        await stage.pilot.press("escape", "w", "x", "enter", *CLUSTER[-6:], "enter")
         await stage.sees("Done: Delete 2 keys")
         assert [str(key.identity) for key in world.tokens.held[HSMS[0]]] == ["c-three"]
         assert not isinstance(stage.app.screen, ResultWindow)

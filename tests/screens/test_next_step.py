@@ -93,10 +93,11 @@ async def test_a_change_asks_for_approval_and_mfa_and_shows_who_has_signed(tmp_p
         await stage.sees("Needs 2 approvals among admin, alice, bob", "admin logs in with MFA", "user-create-1.json")
         stage.app.screen.controls["admin_key"].value = str(key)
         await stage.pilot.press("ctrl+j")
-        await stage.sees("Password of admin")
-        for field in stage.app.screen.query(Input):
-            field.value = "correct horse"
-        await stage.pilot.press("ctrl+j")
+        for prompt in ("Password of admin", "New password of carol"):
+            await stage.sees(prompt)
+            for field in stage.app.screen.query(Input):
+                field.value = "correct horse"
+            await stage.pilot.press("ctrl+j")
         await stage.sees("○○ 0 of 2", "hsmctl quorum sign")
         await asyncio.to_thread(sign_as, "alice")
         await stage.sees_line("Signed", "alice", "●○ 1 of 2")

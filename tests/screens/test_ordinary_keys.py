@@ -93,7 +93,7 @@ async def test_a_running_check_shows_on_every_screen_and_what_it_finds_in_every_
         session._reading_status = True  # as while a slow reading is on its way
         await session.check(cluster)
         assert session.fleet.facts(cluster).unhealthy_ids == [SICK]
-        await stage.sees(f"× {SICK}", "Replacing it is advised")
+        await stage.sees(f"× {SICK}", "replacing it is advised")
         assert "should replace it" not in stage.text
 
 

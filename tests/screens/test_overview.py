@@ -40,7 +40,7 @@ async def opens_repair(stage, world):
     allow_new_hsms(world)
     stage.app.session.arming.arm()
     await stage.pilot.press("f")
-    await stage.sees(f"─ Replace {SICK}")
+    await stage.sees(f"· Replace {SICK}")
 
 
 async def test_a_missing_key_is_named_with_its_hsm_and_f_opens_its_repair(tmp_path):

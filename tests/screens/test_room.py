@@ -76,7 +76,7 @@ async def close_windows(stage):
 
 
 async def visit_screens(tour, size, folder):
-    """Show a cluster with a long name, a missing key, a blocked client, a hold and a failed change."""
+    """Show a cluster with a long name, a missing key, a blocked client, a hold and a failed change; then others."""
     world = with_operation(healthy(), CLUSTER)
     allow_new_hsms(world)
     world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], tags={"Name": NAME})
@@ -93,6 +93,15 @@ async def visit_screens(tour, size, folder):
             await stage.shows(noun)
             await stage.settle()
             await tour.look_at_rows(stage, noun)
+    for fault in ("node-frozen", "user-missing"):
+        world = healthy()
+        FAULTS[fault](world)
+        async with opened(world, world.context, size) as stage:
+            await stage.press("c")
+            for tab in "1246":
+                await stage.press(tab)
+                await stage.settle()
+                await tour.look_at_rows(stage, f"{fault} on tab {tab}", 1)
     async with opened(size=size) as stage:
         for noun in ("lab", "overview", "sync", "key"):
             stage.app.go(noun, stage.app.session.fleet.cluster(CLUSTER))

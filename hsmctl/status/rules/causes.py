@@ -204,6 +204,5 @@ def _apply_repair_progress(problem: Problem, now: datetime, *, is_checking: bool
         and repair.due.action is StepAction.REPLACE
         and not repair.is_running
     ):
-        # The step says whether waiting for AWS is enough, and the list of problems shows only its title.
-        return replace(problem, summary=f"{problem.about} is unhealthy. Replacing it is advised. {repair.due.says}")
+        return replace(problem, summary=f"{problem.about} is unhealthy; replacing it is advised")
     return problem
