@@ -179,7 +179,7 @@ def test_a_missing_key(lab: Rehearsal) -> None:
     page.replacements[EXAMPLE_HSM] = faulty
     page.replacements["--repair --update-clients"] = "--repair --update-clients --wait-for-copy 0s"
     results = page.follow(until="hsm replace")
-    assert "Key orders-kek" in output(results, "sync check orders  ")
+    assert "Key orders-kek" in output(results, "sync check orders")
     assert "orders-kek" not in (lab.folder / "case.json").read_text()
     page.run("hsm replace")
     hsmctl(f"lab fault clear {no_logs}")

@@ -62,7 +62,7 @@ def test_a_pair_with_two_labels_is_one_key(kind: str, private: str, public: str,
     assert data(f"key show {reference}", "[key.label, sharing.owner]") == [private, "ops_cu"]
     hsmctl(f"key rotate {private} --label {private}-next")
     assert "verify" in data(f"key show 'pkcs11:object={next_public};type=public'", "key.attributes")
-    assert "In sync" in hsmctl("sync check --deep").out
+    assert "In sync" in hsmctl("sync check --via lab-node --deep").out
     cluster = data("cluster list", "[0].cluster_id")[-6:]
     hsmctl(f"kms key import --from {public} --expires never --confirm {cluster}", says="the same in KMS")
     hsmctl(f"key disable {public} --pair", says=f"both halves of {private}")
