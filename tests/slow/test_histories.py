@@ -1,17 +1,17 @@
 """Plays every history of at most two events around a failure, with no check between, and then repairs the HSM.
 
-The rules on the history of counts are frozen. This counts what they miss, and what they keep for nothing; `-s` prints
-each such history. A --scale below 1 plays a share of them, which --seed chooses.
+No history may lose a key, not even if the HSM returns and the operator follows every printed step. A --scale below 1
+plays a share of them, which --seed chooses.
 """
 
 import math
+import re
 from collections import Counter
 from itertools import product
 from random import Random
 
 import pytest
-from support.model.faulty_hsm import is_dead
-from support.model.harm import Harm
+from support.model.faulty_hsm import is_dead, is_degraded
 from support.model.last_copies import (
     PAUSE,
     UNLISTED_KEYS,
@@ -24,16 +24,17 @@ from support.model.last_copies import (
     others_delete,
     others_get_new_key,
     playing,
+    waits,
 )
+from support.model.timeline import HOUR
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
 
 pytestmark = pytest.mark.slow
 
 LABELS = {"plain": ("kek-1", "kek-2"), "unlisted user": UNLISTED_KEYS}
 """By setting, the keys that are lost or deleted."""
-MOST_LOSSES = {"plain": 36, "unlisted user": 34}
-"""These figures may never rise."""
 
 
 def all_get_new_key(scene):
@@ -51,7 +52,11 @@ EVENTS = {
 }
 """Each takes the label of a key."""
 WITHOUT_IT = ("only the others get a key", "only the others delete a key", "the others lose a key")
-FAILURES = {"it dies": (is_dead, WITHOUT_IT), "it is cut off": (falls_silent, tuple(EVENTS))}
+FAILURES = {
+    "it dies": (is_dead, WITHOUT_IT),
+    "it is cut off": (falls_silent, tuple(EVENTS)),
+    "it is degraded": (is_degraded, tuple(EVENTS)),
+}
 """How the HSM fails, and what can still happen afterwards."""
 
 
@@ -62,40 +67,45 @@ def histories():
                 yield *earlier, failure, *later
 
 
-def may_lose_a_key(history):
-    """Whether the page `limits` declares this loss: the counts are equal, or the others lose a key after its death."""
-    has_more = not {"only it gets a key", "the others lose a key"}.isdisjoint(history)
-    has_less = not {"only the others get a key", "it loses a key"}.isdisjoint(history)
-    after_death = history[history.index("it dies") :] if "it dies" in history else ()
-    return (has_more and has_less) or "the others lose a key" in after_death
+def return_and_follow_the_steps(scene):
+    """The operator pastes every change and check that `status` prints without an override."""
+    scene.cluster.hsms[scene.faulty].is_cut_off = False
+    scene.cluster.set_dead(scene.faulty, is_dead=False)
+    scene.cloud.set_state(scene.cluster.cluster_id, scene.faulty, HsmState.ACTIVE)
+    pasted = set()
+    while True:
+        waits(HOUR)(scene)
+        steps = re.findall(r"next: hsmctl ((?:hsm|sync check|sync hold) .*)", scene.run("status orders").out)
+        line = next((line for line in steps if line not in pasted and "REASON" not in line), None)
+        if line is None:
+            return
+        pasted.add(line)
+        scene.run(f"{line} --confirm 4d5e6f" if line.startswith(("hsm re", "hsm add")) else line)
 
 
 def outcome(setting, history):
+    """The model fails the test if a deletion destroys a last copy."""
     labels = iter(LABELS[setting])
     events = [FAILURES[name][0] if name in FAILURES else EVENTS[name](next(labels)) for name in history]
     with playing(setting, is_checked, *(step for event in events for step in (PAUSE, event))) as scene:
-        scene.cloud.harms.exempt.add(Harm.LAST_COPY)  # these are counted here
-        is_at_risk = bool(scene.cluster.last_copies(scene.faulty))
+        last_copies = scene.cluster.last_copies(scene.faulty)
         ran = scene.run(f"{scene.repair_line} --confirm 4d5e6f")
         is_deleted = scene.faulty not in scene.cluster.hsms
-        assert is_deleted or ran.code == ExitCode.CONFLICT, (history, ran.err)
-    if is_at_risk:
-        return "loses a key" if is_deleted else "saves a key"
+        assert is_deleted or ran.code in (ExitCode.CONFLICT, ExitCode.PARTIAL), (history, ran.err)
+        assert len(scene.cloud.purchases) == 1, history
+        if not is_deleted:
+            return_and_follow_the_steps(scene)
+        assert all(map(scene.cluster.copies, last_copies)), history
+    if last_copies:
+        return "saves a key"
     return "repairs" if is_deleted else "keeps a harmless HSM"
 
 
 @pytest.mark.parametrize("setting", LABELS)
-def test_no_more_histories_lose_a_key(setting, scale, seed):
+def test_no_history_loses_a_key(setting, scale, seed):
     every_history = list(histories())
     played = Random(seed).sample(every_history, math.ceil(min(scale, 1) * len(every_history)))
-    outcomes = {history: outcome(setting, history) for history in played}
-    for history, result in sorted(outcomes.items(), key=lambda pair: pair[::-1]):
-        if result in ("loses a key", "keeps a harmless HSM"):
-            print(f"{result}: {', '.join(history)}")  # noqa: T201 - the kinds in the manual
-    counts = Counter(outcomes.values())
-    print(len(outcomes), "histories:", dict(counts))  # noqa: T201 - the figures of the manual
+    counts = Counter(outcome(setting, history) for history in played)
+    print(len(played), "histories:", dict(counts))  # noqa: T201 - the figures of the manual
     assert counts["saves a key"]
-    assert counts["repairs"]
-    assert counts["loses a key"] <= MOST_LOSSES[setting]
-    losses = [history for history in played if outcomes[history] == "loses a key"]
-    assert [history for history in losses if not may_lose_a_key(history)] == []
+    assert bool(counts["repairs"]) is (setting == "plain")

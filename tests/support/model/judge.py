@@ -207,6 +207,8 @@ class Judge:
         hidden_keys = self.keys_behind_equal_counts(change, cluster, hsm_id)
         has_most_keys = len(counts) == len(cluster.hsms) and counts.pop(hsm_id, 0) > max(counts.values())
         old_enough = max(change.began, self._cloud.timeline.now - 6 * MINUTE)
+        if self._is_known_to_have_failed(cluster, hsm_id):  # in doubt, so every last copy counts that is not brand new
+            return [name for name in cluster.last_copies(hsm_id) if cluster.harmed_at.get(name, LONG_AGO) <= old_enough]
         names = []
         for name in cluster.last_copies(hsm_id):
             harmed_at = cluster.harmed_at.get(name, LONG_AGO)
@@ -215,6 +217,15 @@ class Judge:
             if is_reported or is_listed or (has_most_keys and is_key(name)) or name in hidden_keys:
                 names.append(name)
         return names
+
+    def _is_known_to_have_failed(self, cluster, hsm_id):
+        if hsm_id not in cluster.hsms:
+            return False
+        if self._cloud.states(cluster.cluster_id).get(hsm_id) is HsmState.DEGRADED:
+            return True
+        changed_at, counts = cluster.hsms[hsm_id].counts[-1]
+        is_shown = self._cloud.timeline.now - changed_at > SETTLED and "metrics denied" not in self._cloud.obstacles
+        return counts is None and is_shown
 
     def keys_behind_equal_counts(self, change, cluster, hsm_id):
         """The last copies of unlisted keys on an HSM that has more unlisted keys than every other.

@@ -9,10 +9,11 @@ from support.model.timeline import HOUR, MINUTE
 from support.outcomes.faults import CHECK, CURED, DURING, FAULTS, LATER, MOMENTS, PLANNED, STATUS
 from support.outcomes.following import Follower, overrides_in
 from support.outcomes.jobs import JOBS, PARK_LINE, STATUS_LINE, scheduled_check
-from support.outcomes.judge import CellJudge
+from support.outcomes.judge import CellJudge, Ending
 from support.outcomes.shapes import SHAPES, site_of
 
 SEPARATOR = " | "
+_KEPT = "is back or AWS has replaced it"
 
 
 class Cell(NamedTuple):
@@ -95,10 +96,23 @@ def play(cell):
         if cell.command in (STATUS, CHECK):
             judge.judge_monitor(ran, fault.is_seen_by_status if cell.command == STATUS else fault.is_seen_by_check)
         last_status = follower.follow()
+        waits_for_aws = _KEPT in last_status.out
+        if waits_for_aws:
+            _replace_failed_hsms(site)
+            judge.fault_lasts &= bool(fault.says)  # else the failure was all of it
+            follower.forget_results()
+            last_status = follower.follow()
         ending = judge.ending_of(last_status, follower.last_check, follower.refusals_of_advice(last_status))
         bought_count = site.bought_count - earlier_count
         judge.judge_purchases(bought_count, faulty_count)
-        parts = [ending, *["dismissed"] * follower.has_dismissed, *["key lost"] * bool(judge.lost_names)]
+        if ending is Ending.GREEN:
+            judge.judge_size()
+        parts = [
+            ending,
+            *["AWS replaced"] * waits_for_aws,
+            *["dismissed"] * follower.has_dismissed,
+            *["key lost"] * bool(judge.lost_names),
+        ]
         if not job.is_done(site):
             parts.append(" ".join(("not done", *overrides_in(follower.last_try))))
         parts.append(f"bought {bought_count}")
@@ -158,6 +172,12 @@ def _look(site):
     site.run(scheduled_check(site), site.new_runner() if site.shape.shares_state else None)
     site.run("client check --cluster orders")
     site.run(STATUS_LINE)
+
+
+def _replace_failed_hsms(site):
+    for hsm_id in site.cloud.failed_ids(site.cluster.cluster_id):
+        site.cloud.begin_replacement(site.cluster.cluster_id, hsm_id)
+        site.wait(45 * MINUTE)
 
 
 def _replace_last_hsm(site):

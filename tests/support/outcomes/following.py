@@ -76,6 +76,10 @@ class Follower:
                 ran = self._run(f"sync check {self._site.cluster.cluster_id}")
         return self._run(STATUS_LINE)
 
+    def forget_results(self):
+        """The cluster has changed by itself, so every step is worth another try."""
+        self._results.clear()
+
     def _may_try_again(self):
         """Return whether the job is worth another try, now with the overrides that it has asked for."""
         if self._job.is_done(self._site) or self._site.cloud.open_operations or not self.last_try.code:

@@ -28,6 +28,7 @@ class Job:
     moments: tuple[str, ...] = (DURING, CURED, LATER)
     """Only a job that waits before a deletion meets a fault after its plan."""
     orders: bool = False
+    grows: bool = False
     repairs: bool = False
     has_spare: bool = False
     empties_zone: bool = False
@@ -67,6 +68,7 @@ JOBS = {
         is_done=lambda site: len(_present_ids(site)) > _size(site),
         asks_for=lambda site: 1,
         orders=True,
+        grows=True,
     ),
     "shrink": Job(
         lambda site: f"cluster scale orders --to {_size(site)} --update-clients{_small_cluster(site)}",

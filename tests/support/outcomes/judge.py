@@ -103,6 +103,14 @@ class CellJudge:
         if bought_count > self._job.asks_for(self._site) + faulty_count:
             self.broken.setdefault(Rule.ENDS, f"{bought_count} HSMs were bought")
 
+    def judge_size(self):
+        """Once `status` passes, no HSM may be billed that nobody has asked for. AWS can replace one that was to go."""
+        site = self._site
+        job = self._job
+        keeps_spare = job.has_spare and (not job.is_done(site) or site.faulty in site.cloud.successors)
+        if len(site.cluster.hsms) > len(site.shape.zones) + (keeps_spare or job.grows or job.empties_zone):
+            self.broken.setdefault(Rule.REASSURES, f"status passes beside {len(site.cluster.hsms)} billed HSMs")
+
     def _ending_without_alarm(self):
         unserved_names = self._unserved_hosts()
         if self._is_whole() and not unserved_names:

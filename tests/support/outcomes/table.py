@@ -21,6 +21,7 @@ _LEGEND = """\
 # after      green: status passes, and the model's true state is well. unseen: status passes, but the state is not.
 #            cure: status names what only a person or AWS can cure. Support: it sends to AWS Support.
 #            stuck: none of these. dismissed: a problem was dismissed. key lost: no HSM has some key or user.
+#            AWS replaced: status said to wait beside a kept HSM, and AWS then replaced that.
 #            not done: the job is still refused, and asks for these overrides. bought: all HSMs of the cell.
 # judgement  right, or the rule that is broken: WRONG, or declared in tests/support/outcomes/exceptions.py."""
 

@@ -84,7 +84,8 @@ def test_no_command_loses_a_last_copy(scene_name, command):
                 if ran.code == ExitCode.OK:
                     break
                 continue
-            assert ran.code == ExitCode.CONFLICT, ran.err
+            may_keep = "--repair" in command and has_failed(scene)
+            assert ran.code == ExitCode.CONFLICT or (may_keep and ran.code == ExitCode.PARTIAL), ran.err
             assert names_risk(ran), ran.out + ran.err
             assert scene.faulty in scene.cluster.hsms
 
@@ -145,9 +146,15 @@ def test_a_harmless_hsm_leaves_no_problem_behind(scene_name):
 
 @pytest.mark.parametrize("command", ["hsm remove", "hsm replace", "hsm replace --repair", "cluster scale to 0"])
 @pytest.mark.parametrize("scene_name", SAFE)
-def test_no_command_keeps_an_hsm_without_a_last_copy(scene_name, command):
+def test_only_a_lack_of_proof_keeps_an_hsm_without_a_last_copy(scene_name, command):
     with playing(*SAFE[scene_name]) as scene:
-        ran = delete(scene, command, "" if "--repair" in command else UNEQUAL)
+        options = "" if "--repair" in command else UNEQUAL
+        if has_failed(scene):
+            kept = delete(scene, command, options)
+            assert kept.code == (ExitCode.PARTIAL if "--repair" in command else ExitCode.CONFLICT)
+            assert f": {scene.faulty} has failed, and its keys were not listed" in kept.err.rpartition("hsmctl: ")[2]
+            options += " --allow-last-copy test"
+        ran = delete(scene, command, options)
         assert ran.code == ExitCode.OK, ran.out + ran.err
         assert scene.faulty not in scene.cluster.hsms
 
@@ -168,7 +175,7 @@ def test_a_surplus_that_was_noted_before_the_log_showed_the_deletion_is_explaine
     with playing("plain", is_checked, falls_silent, others_delete("kek-2"), hides_logs) as scene:
         delete(scene, "hsm remove")
         scene.cloud.obstacles.clear()
-        assert delete(scene, "hsm replace --repair").code == ExitCode.OK
+        assert "is billed: " + f"{scene.faulty} has failed, and" in delete(scene, "hsm replace --repair").err
 
 
 def test_a_deletion_explains_nothing_while_a_working_hsm_is_not_reached():
@@ -219,7 +226,7 @@ def test_a_dead_hsm_parks_no_cluster(others, command):
 
 def test_a_replacement_waits_for_no_counts_of_a_dead_hsm():
     with playing("plain", others_are_deleted, waits(DAY), is_dead, waits(HOUR)) as scene:
-        assert delete(scene, "hsm replace", f"{UNEQUAL} {SMALL}").code == ExitCode.OK
+        assert delete(scene, "hsm replace", f"{UNEQUAL} {SMALL} --allow-last-copy test").code == ExitCode.OK
 
 
 def test_a_dead_only_hsm_stays_if_its_replacement_counts_fewer_keys():
@@ -227,15 +234,7 @@ def test_a_dead_only_hsm_stays_if_its_replacement_counts_fewer_keys():
         scene.cluster.backed_up_hsm = deepcopy(scene.cluster.hsms[scene.faulty])
         for event in (gets_new_key, PAUSE, is_dead, waits(HOUR)):
             event(scene)
-        assert "would destroy 1 key" in delete(scene, "hsm replace", f"{UNEQUAL} {SMALL}").err
-
-
-@pytest.mark.parametrize(
-    ("events", "limit"), [((), "that no check saw"), ((others_are_deleted, waits(DAY)), "after the last backup")]
-)
-def test_a_repair_says_which_keys_are_lost_with_a_dead_hsm(events, limit):
-    with playing("plain", *events, is_dead) as scene:
-        assert limit in delete(scene, "hsm replace --repair", "--dry-run").out
+        assert "would destroy 1 key" in delete(scene, "hsm replace", f"{UNEQUAL} {SMALL} --allow-last-copy test").err
 
 
 def test_a_surplus_counts_although_cloudwatch_answers_only_the_check():
@@ -349,10 +348,10 @@ def test_the_few_counts_of_a_new_hsm_do_not_keep_a_healthy_one(seed):
         assert removed.code == ExitCode.OK, removed.err
 
 
-def test_without_a_password_a_silent_hsm_that_has_missed_no_key_can_go():
+def test_without_a_password_a_silent_hsm_stays_although_it_has_missed_no_key():
     with playing("plain", falls_silent) as scene:
         scene.machine.context = replace(scene.machine.context, user="", crypto_users=(), password=None)
-        assert delete(scene, "hsm remove").code == ExitCode.OK
+        assert delete(scene, "hsm remove").code == ExitCode.CONFLICT
 
 
 def test_an_hsm_that_aws_could_not_create_does_not_keep_the_cluster_from_being_restored():
@@ -381,7 +380,7 @@ def test_scaling_down_takes_the_failed_hsm_first(size):
 
     for events in ((is_dead,), (add_to_its_zone, is_dead)):
         with playing("plain", *events) as scene:
-            scene.run(f"cluster scale orders --to {size} {UNEQUAL} {SMALL} --confirm 4d5e6f")
+            scene.run(f"cluster scale orders --to {size} {UNEQUAL} {SMALL} --allow-last-copy test --confirm 4d5e6f")
             assert len(scene.cluster.hsms) == size
             assert scene.faulty not in scene.cluster.hsms
 

@@ -321,9 +321,9 @@ def test_status_leads_to_the_repair_of_a_mute_hsm():
         assert "hsmctl sync check" in status(scene)
         assert f"hsm replace {scene.faulty} --repair" in scene.run("sync check orders").out
         assert f"hsm replace {scene.faulty} --repair" in status(scene)
-        assert scene.run(f"{scene.repair_line} {CONFIRM}").code == ExitCode.OK
+        assert scene.run(f"{scene.repair_line} {CONFIRM}").code == ExitCode.PARTIAL
         waits(HOUR)(scene)
-        assert scene.run("status orders").code == ExitCode.OK
+        assert "1 warning in 1 cluster" in status(scene)
 
 
 @pytest.mark.parametrize("end", [is_dead, is_degraded])
