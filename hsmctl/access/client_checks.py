@@ -32,7 +32,7 @@ from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.count_gaps import latest_hsm_counts
 from hsmctl.cluster.rules.host_tests import WHOLE_HOST, HostResults, is_of_component, retired_host
 from hsmctl.cluster.rules.planned_hosts import may_be_planned, with_planned_change
-from hsmctl.cluster.safety_checks import UNHEALTHY
+from hsmctl.cluster.safety_checks import UNHEALTHY, SafetyChecks
 from hsmctl.cluster.successors import HsmHandover, Successors
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
@@ -460,8 +460,14 @@ class ClientChecks(Service):
         if any(other.component == "cli" and other.what == ClientAspect.ADDRESSES and other.fix for other in findings):
             return finding(level=level, says=says, fix="fix the addresses of cli first")
         unhealthy_ids = self._unhealthy_ids(cluster, deadline)
+        why = f"AWS reports {list_names(unhealthy_ids)} as unhealthy"
+        if connected + len(unhealthy_ids) < len(cluster.active_hsms) and (
+            mute_ids := sorted(self.use(SafetyChecks).failures(cluster).mute_ids)
+        ):
+            unhealthy_ids = (*unhealthy_ids, *mute_ids)
+            why = f"the metrics of {list_names(mute_ids)} have stopped too"
         if connected + len(unhealthy_ids) >= len(cluster.active_hsms):
-            says += f"; AWS reports {list_names(unhealthy_ids)} as unhealthy"
+            says += f"; {why}"
             status = Command("status", cluster=cluster.cluster_id)
             return finding(level=level, says=says, fix=status, unhealthy_hsms=unhealthy_ids)
         return finding(level=level, says=says, fix=self._unconnected_fix(cluster, host, probe))

@@ -78,7 +78,19 @@ def _ordered_size(purchase: Purchase, situation: Situation) -> int:
     kept = (other for other in (*unfinished, *later) if other.hsm_id not in situation.actions.deleted_ids)
     still_needed = sum(other.faulty_id in present_ids for other in kept)
     places = {situation.roster.line_of(hsm_id)[-1] for hsm_id in purchase.original}
-    return len(places) - len(unfinished) + added + still_needed
+    return len(places) - len(unfinished) + added + still_needed - len(_removed_meanwhile(purchase, situation))
+
+
+def _removed_meanwhile(purchase: Purchase, situation: Situation) -> set[str]:
+    """Return the HSMs from before the fault that the operator has removed while a repair kept the failed one."""
+    roster = situation.roster
+    faulty = roster.find(purchase.faulty_id)
+    is_present = any(hsm.hsm_id == purchase.faulty_id for hsm in situation.cluster.hsms)
+    if faulty is None or is_present or purchase.faulty_id not in situation.actions.kept_at:
+        return set()
+    bought_ids = {other.hsm_id for other in situation.purchases if other.faulty_id}
+    removed_ids = situation.actions.removed_ids.intersection(purchase.original) - bought_ids
+    return {seen.hsm_id for seen in roster.hsms if seen.hsm_id in removed_ids and seen.last_seen < faulty.last_seen}
 
 
 def _successor(purchase: Purchase, situation: Situation) -> Hsm | None:

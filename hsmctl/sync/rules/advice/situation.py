@@ -87,7 +87,8 @@ class Purchase:
     original: tuple[str, ...] = ()
     """The cluster's HSMs when that repair was planned, or else when the HSM was ordered."""
     added_for: str = ""
-    """The failed HSM that the reason for `hsm add --allow-degraded` names, or with `is_for_keys` a neighbor."""
+    """The failed HSM that the reason for `hsm add --allow-degraded` names, the old HSM of a replacement that was given
+    up, or with `is_for_keys` a neighbor."""
     is_for_keys: bool = False
     """Whether it was added while keys differed, or during a hold for that."""
     zone: str = ""
@@ -111,6 +112,8 @@ class EarlierActions:
     """When the last hold was set, even if it has been released since."""
     deleted_ids: frozenset[str] = frozenset()
     """The HSMs that recent operations have deleted, or may have."""
+    removed_ids: frozenset[str] = frozenset()
+    """Those of them whose operation has bought no HSM, so that the cluster was meant to shrink."""
     kept_at: Mapping[str, datetime] = field(default_factory=dict)
     """For each faulty HSM that a repair has not deleted, when the last one ended."""
     refused_at: datetime | None = None
@@ -149,15 +152,23 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
                     purchase = replace(purchase, replaces=repaired.hsm, faulty_place=place, original=repaired.known)
                 elif purchase.enlarges:
                     purchase = _with_purpose(purchase, record, operation.plan)
+                elif replaced_id := _abandoned_replacement(operation):
+                    purchase = replace(purchase, added_for=replaced_id)
                 purchases.setdefault(operation.target, []).append(purchase)
     changing_steps = (record.step for operation in operations for record in operation.steps if record.changed)
     deleted_ids = frozenset(deletion.hsm for deletion in hsm_deletions(changing_steps))
+    shrinking = (operation for operation in operations if not _creation_count(operation.plan))
+    shrinking_steps = (
+        step for operation in shrinking if not repaired_hsm(operation.plan) for step in operation.plan.steps
+    )
+    removed_ids = deleted_ids.intersection(deletion.hsm for deletion in hsm_deletions(shrinking_steps))
     return {
         cluster_id: EarlierActions(
             purchases=tuple(purchases.get(cluster_id, ())),
             is_hold_for_keys=bool(holds.get(cluster_id, {}).get("for_keys")),
             held_at=_time_of(holds.get(cluster_id, {})),
             deleted_ids=deleted_ids,
+            removed_ids=removed_ids,
             kept_at=kept_at,
             refused_at=refusal_times.get(cluster_id),
             returned_at=return_from_parking(cluster_id, operations),
@@ -165,6 +176,17 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
         )
         for cluster_id in {*holds, *(operation.target for operation in operations)}
     }
+
+
+def _creation_count(plan: Plan) -> int:
+    return sum(step.action == ClusterAction.CREATE_HSM for step in plan.steps)
+
+
+def _abandoned_replacement(operation: Operation) -> str:
+    """Return the old HSM of a replacement that was given up before it deleted that; else nothing."""
+    deletions = hsm_deletions(record.step for record in operation.steps if not record.changed)
+    is_replacement = _creation_count(operation.plan) == len(hsm_deletions(operation.plan.steps)) == 1
+    return deletions[0].hsm if operation.state is OperationState.ABANDONED and is_replacement and deletions else ""
 
 
 def _kept_id(operation: Operation) -> str | None:
