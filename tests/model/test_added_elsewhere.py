@@ -88,10 +88,15 @@ def follow(scene, said):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("fault", [lacks_key, is_dead])
-def test_the_printed_steps_finish_the_repair(scene, fault):
+def test_a_dead_hsm_is_left_to_aws(scene):
     add_elsewhere(scene)
-    removal = follow(scene, repair_plan(scene, fault))
+    assert f"If it needs no new one, instead wait until {scene.faulty} is back" in repair_plan(scene, is_dead)
+
+
+@pytest.mark.extended
+def test_the_printed_steps_finish_the_repair(scene):
+    add_elsewhere(scene)
+    removal = follow(scene, repair_plan(scene, lacks_key))
     assert scene.faulty not in scene.cluster.hsms, removal.out + removal.err
     assert len(scene.cluster.hsms) == 3
 

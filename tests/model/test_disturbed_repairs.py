@@ -6,14 +6,16 @@ from itertools import count, product
 import pytest
 from support.model import changes
 from support.model.cloud import Mishaps
-from support.model.faulty_hsm import FAULTS, LAST_COPIES, SETTINGS, is_degraded, lacks_key, last_key_of_kms, with_fault
+from support.model.faulty_hsm import FAULTS, LAST_COPIES, SETTINGS, is_dead, lacks_key, last_key_of_kms, with_fault
 from support.model.timeline import MINUTE
 
 pytestmark = [pytest.mark.extended, pytest.mark.release(share=0.15)]
 
+SHORT_FORM = {(lacks_key, "plain"), (is_dead, "key store")}
 INCIDENTS = [
-    pytest.param(fault, setting, marks=() if setting == "key store" and fault is not is_degraded else pytest.mark.slow)
-    for fault, setting in product(FAULTS, SETTINGS)
+    pytest.param(*incident, marks=() if incident in SHORT_FORM else pytest.mark.slow)
+    for incident in product(FAULTS, SETTINGS)
+    if incident != (lacks_key, "key store")  # without proof, that repair is refused at once
 ]
 
 
@@ -66,8 +68,10 @@ def test_a_killed_repair_is_finished(fault, setting, go_on):
             added = scene.change(re.search(r"hsmctl (hsm add .*)", ran.err)[1])
             assert added.code == 0, added.err
             ran = repeat(scene)
-        assert scene.faulty not in scene.cluster.hsms, ran.err
-        assert len(scene.cluster.hsms) == 3, ran.err
+        is_kept = fault is is_dead or setting == "key store"
+        assert (scene.faulty in scene.cluster.hsms) is is_kept, ran.err
+        assert len(scene.cluster.hsms) == 3 + is_kept, ran.err
+        assert not changes.open_operations(scene)
 
 
 @pytest.mark.parametrize(("fault", "setting"), INCIDENTS)
@@ -87,7 +91,9 @@ def test_an_hsm_that_comes_in_its_place_on_another_interface_stays(fault, settin
         assert not changes.open_operations(scene)
 
 
-@pytest.mark.parametrize("setting", [pytest.param(setting, marks=pytest.mark.slow) for setting in SETTINGS])
+@pytest.mark.parametrize(
+    "setting", [pytest.param(setting, marks=pytest.mark.slow) for setting in SETTINGS if setting != "key store"]
+)
 def test_a_killed_repair_deletes_nothing_if_the_new_hsm_lacks_the_key_too(setting):
     def lacks_key_in_backup_too(scene):
         lacks_key(scene)

@@ -65,6 +65,7 @@ def advised(fault, setting, stage):
     [
         pytest.param(*incident, marks=() if incident == (lacks_key, "key store", added) else pytest.mark.slow)
         for incident in product(FAULTS, SETTINGS, (found, added, interrupted, abandoned))
+        if incident[:2] != (lacks_key, "key store") or incident[2] in (found, added)  # that repair is refused at once
     ],
 )
 def test_no_advice_destroys_a_later_last_copy(fault, setting, stage):
@@ -81,7 +82,7 @@ def test_no_advice_destroys_a_later_last_copy(fault, setting, stage):
 
 @pytest.mark.parametrize("stage", [added, interrupted])
 def test_without_a_last_copy_the_same_advice_deletes_the_hsm(stage):
-    with advised(lacks_key, "key store", stage) as (scene, lines):
+    with advised(lacks_key, "plain", stage) as (scene, lines):
         for line in lines:
             scene.change(line)
         assert list(scene.cluster.former_hsms) == [scene.faulty], lines
@@ -91,7 +92,7 @@ def test_a_repair_that_is_abandoned_before_its_deletion_advises_its_repetition()
     def kill_once_joined(*_):
         scene.cloud.mishaps.dies = int(len(scene.cluster.hsms) == 4)
 
-    with with_fault(lacks_key, "key store") as scene:
+    with with_fault(lacks_key, "plain") as scene:
         scene.cloud.after_record = kill_once_joined
         scene.change(scene.repair_line)
         scene.cloud.after_record = lambda *_: None

@@ -7,7 +7,7 @@ from support.model.changes import run_change
 from support.model.cloud import INTERNAL_FAILURE, Mishaps, Reading
 from support.model.faulty_hsm import FAULTS, is_dead, lacks_key, last_listed_key, with_fault
 from support.model.printed_steps import follow_printed_steps
-from support.model.timeline import HOUR, MINUTE
+from support.model.timeline import DAY, HOUR, MINUTE
 from support.sample_cluster import ZONES
 
 from hsmctl.aws.cluster import HsmState
@@ -43,7 +43,10 @@ def kill(scene):
 
 def follow(scene, ran):
     def run(line):
-        return scene.change(line.split(" --confirm")[0]) if "--confirm" in line else scene.run(line)
+        answer = scene.change(line.split(" --confirm")[0]) if "--confirm" in line else scene.run(line)
+        if "is back or AWS has replaced it" in answer.out:
+            let_aws_replace(scene)
+        return answer
 
     return follow_printed_steps(run, scene.cloud.timeline.sleep, ran, "")
 
@@ -77,7 +80,7 @@ def successor(scene):
 @pytest.mark.parametrize(("fault", "reading", "is_killed"), RACES)
 def test_the_cluster_ends_with_its_size_whenever_aws_replaces_the_hsm(fault, reading, is_killed):
     for position in count(1):
-        with with_fault(fault, "key store") as scene:
+        with with_fault(fault, "plain" if fault is lacks_key else "key store") as scene:
             scene.cloud.readings = {reading}
             leave_hosts_to_hsmctl(scene)
             records = []
@@ -102,7 +105,8 @@ def test_the_cluster_ends_with_its_size_whenever_aws_replaces_the_hsm(fault, rea
             assert not scene.cluster.differs("kek-1"), transcript
             assert len(scene.cloud.purchases) <= 1, transcript
             assert {*scene.cloud.successors.values()} <= {*scene.cluster.hsms}, transcript
-            assert ran.code == 0 or is_killed or reading not in (None, Reading.OLD_GOES_FIRST), transcript
+            was_kept = ran.code == ExitCode.PARTIAL and "is kept beside" in ran.err
+            assert ran.code == 0 or was_kept or is_killed or reading not in (None, Reading.OLD_GOES_FIRST), transcript
 
 
 @pytest.mark.parametrize("minutes", [1, 30])
@@ -222,6 +226,9 @@ def test_a_replacement_that_fails_after_its_repair_has_ended_is_repaired_like_an
         scene.cluster.set_dead(replacement, is_dead=True)
         scene.cloud.timeline.sleep(12 * MINUTE)
         assert f"next: hsmctl hsm replace {replacement} --repair" in scene.run("status orders").out
+        scene.change(f"hsm replace {replacement} --repair --cluster orders")
+        scene.cloud.timeline.sleep(2 * DAY)
+        assert "2 warnings in 1 cluster" in scene.run("status orders").out
 
 
 def add_during_hold(scene, zones):
@@ -419,8 +426,9 @@ def test_if_aws_refuses_everything_the_advice_is_to_wait_for_it(reading, tries):
 def test_a_degraded_cluster_is_repaired():
     with with_fault(is_dead, "plain") as scene:
         scene.cloud.readings = {Reading.DEGRADED_CLUSTER}
-        ran = scene.change(scene.repair_line)
-        assert ran.code == 0, ran.err
+        assert "is kept beside its replacement" in scene.change(scene.repair_line).err
+        scene.cloud.timeline.sleep(HOUR)
+        assert "1 warning in 1 cluster" in scene.run("status orders").out
 
 
 def test_the_advised_wait_outlasts_a_degraded_cluster():

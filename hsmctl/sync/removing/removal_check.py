@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta
@@ -34,6 +34,7 @@ from hsmctl.sync.evidence.reported_risks import ReportedRisks
 from hsmctl.sync.removing.deletion_passwords import DeletionPasswords
 from hsmctl.sync.removing.last_copy_search import BEFORE_DELETION, LastCopySearch
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.removing.decision import RemovalDecision
 from hsmctl.sync.rules.removing.last_copy import (
     CopyAtRisk,
     LastCopyInputs,
@@ -273,8 +274,8 @@ class RemovalCheck(Service):
         search = self._search(cluster, leaving, gains_hsm=gains_hsm, is_plan=is_plan, is_due=is_due)
         risks = search.risks()
         decision = search.decision
-        if parks and not is_only_hsm and _has_no_sign_of_life(cluster, decision.life):  # say so before any deletion
-            risks = replace(risks, copies=(*risks.copies, *_without_sign_of_life(cluster).copies))
+        if parks and not is_only_hsm:
+            risks = replace(risks, copies=(*risks.copies, *_risks_of_last_hsm(decision)))
         failures = [risks.failure]
         if self.reads_keys(cluster) and not decision.evidence.reaches_all:
             failures.append(connection_shortfall(decision.evidence))
@@ -299,6 +300,14 @@ def _without_sign_of_life(cluster: Cluster) -> RemovalRisks:
     says = "nothing shows that the last HSM works, and one that has failed makes no backup"
     copy = CopyAtRisk(cluster.cluster_id, says, is_unlisted=True, is_unproven=True)
     return RemovalRisks(copies=(copy,), is_only_hsm=True)
+
+
+def _risks_of_last_hsm(decision: RemovalDecision) -> Iterator[CopyAtRisk]:
+    """Yield what is known to stop the last deletion of a parking, so that the plan shows it before the first."""
+    if _has_no_sign_of_life(decision.cluster, decision.life):
+        yield from _without_sign_of_life(decision.cluster).copies
+    for hsm_id in sorted({*decision.failed_ids} - decision.counts.keys()):
+        yield CopyAtRisk(hsm_id, f"{hsm_id} has failed, and makes no backup", is_unlisted=True, is_unproven=True)
 
 
 def _ids_with_keys(cluster: Cluster) -> set[str]:

@@ -47,4 +47,6 @@ class AddedElsewhere(Service):
             options[UNCHECKED_WAIVER] = Blank("REASON")
         removal = Command("hsm remove", old.hsm, cluster=cluster.cluster_id, options=options)
         steps = "instead run " + check + ", then, if the others are in order, " + removal
+        if any(planned.marks.ends_early and not planned.waived for planned in plan.checks):  # it has failed
+            steps = f"instead wait until {old.hsm} is back or AWS has replaced it"
         return replace(plan, warnings=(*plan.warnings, f"{fact}; {size}. If it needs no new one, " + steps))

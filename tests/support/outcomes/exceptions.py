@@ -68,6 +68,12 @@ DECLARED = (
     ),
     Declared(
         Rule.REASSURES,
+        "another HSM is mute/during/repair/.*",
+        "status passes beside .'kek-3'.",
+        "AWS has replaced the dead HSM with the only copy. The check names the key as gone, and a later one as lost",
+    ),
+    Declared(
+        Rule.REASSURES,
         "degraded HSM/during/check/.*",
         "passes",
         "the HSM answers and has every key, which is all that the check is about. It warns, and status fails",

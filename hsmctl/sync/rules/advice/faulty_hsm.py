@@ -94,13 +94,14 @@ class FaultyHsm:
     def orders(self) -> list[Purchase]:
         """The last day's purchases for this fault, even if they came to nothing.
 
-        That of this HSM for another counts too, until the other has left: that repair has then worked.
+        That of this HSM for another counts too, until the other has left or is kept: that repair has then worked.
         """
         hsm_id = self.hsm.hsm_id
         present_ids = {hsm.hsm_id for hsm in self._hsms}
 
         def has_taken_its_place(purchase: Purchase) -> bool:
-            return purchase.hsm_id == hsm_id and bool(purchase.faulty_id) and purchase.faulty_id not in present_ids
+            has_worked = purchase.faulty_id not in present_ids or purchase.faulty_id in self.situation.actions.kept_at
+            return purchase.hsm_id == hsm_id and bool(purchase.faulty_id) and has_worked
 
         return [
             purchase
@@ -176,7 +177,10 @@ class FaultyHsm:
             return True
         purchases = filter(self._still_counts, situation.purchases)
         if purposes := [purchase.replaces for purchase in purchases if purchase.replaces and purchase.hsm_id in line]:
-            return purposes[0] in situation.roster.line_of(self.hsm.hsm_id)
+            # An HSM that was bought for a failed replacement takes the first place too.
+            earlier_ids = (purchase.replaces for purchase in situation.purchases if purchase.hsm_id == purposes[0])
+            purpose_ids = {purposes[0], *situation.actions.kept_at.keys() & earlier_ids}
+            return not purpose_ids.isdisjoint(situation.roster.line_of(self.hsm.hsm_id))
         if other.zone != self.hsm.zone and other.zone in self._faulty_zones:
             return False
         if len(line) > 1:
