@@ -71,7 +71,8 @@ def _lost_quorum(user: str, keys: Sequence[ReportedKey], users: Sequence[HsmUser
         fix="if the person leaves, keep the user for a successor: "
         + Command("user change-password", user, cluster=SAME_CLUSTER)
         + ", then "
-        + Command("quorum register", user, cluster=SAME_CLUSTER, options={"--key": Blank("NEW_KEY")}),
+        + Command("quorum register", user, cluster=SAME_CLUSTER, options={"--key": Blank("NEW_KEY")})
+        + "; or first share the key with another registered approver",
         harmed=(key.reference for key in keys),
     )
 
