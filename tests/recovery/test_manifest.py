@@ -32,9 +32,11 @@ def test_a_cluster_that_was_not_seen_healthy_gets_no_manifest(tmp_path, spoil):
 
 def test_a_manifest_needs_its_signer_its_user_and_its_bytes(tmp_path):
     file, elsewhere = tmp_path / "manifest.json", DrillWorld(tmp_path / "other")
-    DrillWorld(tmp_path).sign("--out", file)
+    here = DrillWorld(tmp_path)
+    here.sign("--out", file)
+    assert (here.run("posture", "verify", file).code, elsewhere.run("posture", "verify", file).code) == (0, 6)
     words = ("backup", "drill", "--dry-run", "--manifest", file, "--signer", f"{file}.pem")
-    assert elsewhere.run(*words).code == elsewhere.run("posture", "verify", file).code == 0
+    assert elsewhere.run(*words).code == elsewhere.run("posture", "verify", file, "--key", f"{file}.pem").code == 0
     assert "its signing key" in elsewhere.run(*words[:-2]).err
     assert (
         "whose password the context does not have"

@@ -178,9 +178,9 @@ def _record_signer(session: Session, fingerprint: str) -> tuple[str, ...]:
 
 
 def _is_recorded_signer(session: Session, fingerprint: str) -> bool:
-    """Return whether the journal says that this key has signed a report; False if it cannot be read."""
+    """Return whether the journal says that this key has signed a report or a manifest; False if it cannot be read."""
     try:
-        records = session.state_connection.journal.summary().records_of(_SIGNING_RECORD)
+        records = session.state_connection.journal.summary().records_of(_SIGNING_RECORD, "manifest-signed")
     except HsmctlError:
         return False
     return any(record.get("signer") == fingerprint for record in records)
