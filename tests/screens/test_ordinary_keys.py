@@ -1,6 +1,7 @@
 """Escape, tab, enter and `c` do what they seem to do, and a label says what its key does now."""
 
 from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 from support.screens.stage import NEVER, opened, staged
@@ -10,8 +11,10 @@ from textual.geometry import Size
 
 from hsmctl.app import forms
 from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer, prepare_initial_form
+from hsmctl.aws.metrics import Sample
 from hsmctl.base.command import Command
 from hsmctl.base.errors import NothingTyped
+from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import PASSWORD_SOURCE
 from hsmctl.screens.forms.advised_settings import settings_form, settings_layout
 from hsmctl.screens.forms.job import FormSituation
@@ -24,6 +27,7 @@ from hsmctl.screens.state.words.window_wording import WindowWording
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.repair_text import OUR_ADVICE, repair_lines
 from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.own_check import with_reported_failures
 from hsmctl.status.rules.status import cluster_status
 from hsmctl.sync.rules.advice.repair_checklist import checklist_of_steps
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
@@ -95,6 +99,17 @@ async def test_a_running_check_shows_on_every_screen_and_what_it_finds_in_every_
         assert session.fleet.facts(cluster).unhealthy_ids == [SICK]
         await stage.sees(f"× {SICK}", "replacing it is advised")
         assert "should replace it" not in stage.text
+
+
+@pytest.mark.parametrize(
+    ("values", "minutes_ago", "is_unhealthy"),
+    [((0, 0), 0, True), ((1, 0), 0, False), ((0, 0), 2, False), ((1, *[0] * 15), 0, True), ((), 0, False)],
+)
+def test_the_metrics_decide_once_they_show_a_reported_failure_or_are_newer(values, minutes_ago, is_unhealthy):
+    series = [Sample(NOW - timedelta(minutes=len(values) - index), value) for index, value in enumerate(values)]
+    facts = Facts(cluster=three_hsms(), at=NOW, unhealthy=Ok({SICK: series}))
+    reported_at = {SICK: NOW - timedelta(minutes=minutes_ago)}
+    assert with_reported_failures(facts, reported_at).is_unhealthy(SICK) is is_unhealthy
 
 
 async def test_a_form_shows_and_copies_its_command_on_request():

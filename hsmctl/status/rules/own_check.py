@@ -10,8 +10,9 @@ UI shows is out of date.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.metrics import Sample
@@ -20,9 +21,12 @@ from hsmctl.state.rules.observation import Memory, Topic
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.status.rules.facts import Facts
 from hsmctl.sync.rules.evidence.arrivals import recent_arrivals
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceKind, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import MUTE, ClusterEvidence, EvidenceKind, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_findings import uncounted_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.evidence.stored_findings import from_details
+
+_LONGEST_METRIC_DELAY = timedelta(minutes=10)
 
 
 def with_cluster(facts: Facts, cluster: Cluster) -> Facts:
@@ -53,12 +57,8 @@ def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:
 
     3. As in 2, but the facts were read after the check ended, or the check has no CloudWatch counts. It adds nothing,
     and the facts are unchanged.
-
-    In each case, the HSMs that it has found unhealthy are so for all rules, unless the facts were read after it.
     """
     evidence = report.evidence
-    if facts.at <= ended:
-        facts = _with_unhealthy_hsms(facts, evidence, ended)
     if report.observation is None or value_or(facts.memory, Memory()).position <= report.observation.follows:
         return _with_coverage(facts, report, ended)
     if facts.at > ended or not evidence.counts:
@@ -66,15 +66,29 @@ def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:
     return _with_coverage(facts, judge(_aws_evidence(evidence)), ended)
 
 
-def _with_unhealthy_hsms(facts: Facts, evidence: ClusterEvidence, ended: datetime) -> Facts:
-    """Return the facts with the check's newer reading of the metric HsmUnhealthy. A mute HSM has no values."""
-    failed_ids = [hsm_id for hsm_id in evidence.unhealthy if not facts.is_unhealthy(hsm_id)]
-    if not (failed_ids and isinstance(facts.unhealthy, Ok)):
+def with_reported_failures(facts: Facts, reported_at: Mapping[str, datetime]) -> Facts:
+    """Return the facts in which an HSM is unhealthy for all rules, if a check has seen that before their metrics do.
+
+    Checks read the metric HsmUnhealthy themselves. The facts' own values decide once they show the failure, or are
+    newer than the check. A mute HSM has no values.
+
+    Args:
+        reported_at: When a check of the client hosts has found each HSM unhealthy. Sync checks have stored theirs.
+    """
+    if not isinstance(facts.unhealthy, Ok):
         return facts
-    samples = dict(facts.unhealthy.value)
-    for hsm_id in failed_ids:
-        samples[hsm_id] = () if hsm_id in evidence.mute else (*samples.get(hsm_id, ()), Sample(ended, 1.0))
-    return replace(facts, unhealthy=Ok(samples))
+    reports = {hsm_id: (at, False) for hsm_id, at in reported_at.items()}
+    for problem in facts.open_problems:
+        finding = from_details(problem.finding.details) if problem.finding.subject.topic is Topic.CHECK else None
+        if finding and finding.kind is EvidenceKind.HSM:
+            reports[finding.name] = problem.found_in.at, finding.cause == MUTE
+    changes = {}
+    for hsm_id, (at, is_mute) in reports.items():
+        series = facts.unhealthy.value.get(hsm_id, ())
+        recent = [sample for sample in series if sample.at > at - _LONGEST_METRIC_DELAY]
+        if series and not any(sample.value or sample.at > at for sample in recent):
+            changes[hsm_id] = () if is_mute else (*series, Sample(at, 1.0))
+    return replace(facts, unhealthy=Ok({**facts.unhealthy.value, **changes})) if changes else facts
 
 
 def _with_coverage(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:

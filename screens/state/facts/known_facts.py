@@ -14,7 +14,7 @@ from operator import is_
 from typing import Any, NamedTuple
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import for_cluster
@@ -30,7 +30,7 @@ from hsmctl.screens.state.facts.watched_links import WatchedLinks
 from hsmctl.screens.state.facts.watched_repairs import WatchedRepairs, with_running_plan
 from hsmctl.status.rules.causes import adjust_for_repairs
 from hsmctl.status.rules.facts import Comparison, Facts
-from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster
+from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster, with_reported_failures
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.status.rules.starting import allow_time_to_activate
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
@@ -77,6 +77,8 @@ class KnownFacts:
         self.hsms = WatchedHsms()
         self._hosts: dict[str, HostChecks] = {}
         """By cluster id. A status does not ask the hosts, so it does not replace these."""
+        self._unhealthy_at: dict[str, datetime] = {}
+        """By HSM id: when a check of the client hosts has last found it unhealthy."""
         self._status_facts: dict[str, Facts] = {}
         self._status_cache: dict[str, tuple[_Sources, ClusterStatus]] = {}
 
@@ -95,8 +97,10 @@ class KnownFacts:
         """Store facts that a view or check has just read."""
         self.newer[cluster.cluster_id] = {**self.newer.get(cluster.cluster_id, {}), **facts}
 
-    def add_hosts(self, cluster: Cluster, outcomes: HostChecks) -> None:
+    def add_hosts(self, cluster: Cluster, outcomes: HostChecks, now: datetime) -> None:
         """Store the results of a check of client hosts."""
+        findings = (finding for outcome in outcomes.values() for finding in value_or(outcome, ()))
+        self._unhealthy_at |= {hsm_id: now for finding in findings for hsm_id in finding.unhealthy_hsms}
         self._hosts[cluster.cluster_id] = {**self._hosts.get(cluster.cluster_id, {}), **outcomes}
 
     def forget_read_hosts(self, cluster: Cluster) -> None:
@@ -214,7 +218,7 @@ class KnownFacts:
         if isinstance(facts.open_operations, Ok):  # one may have been resumed since they were read
             idle_ids = [name for name in facts.open_operations.value if name not in running_ids]
             facts = replace(facts, open_operations=Ok(idle_ids))
-        return sources, cluster_status(_with_own_check(facts, check))
+        return sources, cluster_status(with_reported_failures(_with_own_check(facts, check), self._unhealthy_at))
 
 
 def _changes_of(cluster: Cluster, changes: Sequence[RunningChange]) -> list[RunningChange]:

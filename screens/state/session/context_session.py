@@ -639,7 +639,7 @@ class ContextSession:
         await self._load_stored(cluster)
         self._hosts_checked_ids.add(cluster.cluster_id)
         if changes == self.changes:
-            self._facts.add_hosts(cluster, outcomes)
+            self._facts.add_hosts(cluster, outcomes, self.connection.clock.now())
         self._set_fleet(self.fleet)
 
     async def _check(self, cluster: Cluster, options: CheckOptions | None) -> None:
