@@ -102,7 +102,6 @@ scaler key unwrap data.wrapped --by kek --kind aes --label unwrapped
 scaler? key import signer.pem --label imported
 scaler key set data extractable=false
 scaler? key bench --seconds 0.1 --processes 1
-scaler? sync canary
 scaler? sync repair data --set wrap=true
 scaler? sync dismiss data --reason test
 viewer? sync diff lab lab
@@ -117,6 +116,7 @@ scaler key delete old --now test
 provisioner user create ann --role crypto-user --sink secretsmanager:hsm/ann
 provisioner user change-password ann
 provisioner user change-password admin
+scaler sync canary --crypto-user ann
 scaler key share signer --with ann
 scaler key unshare signer --with ann
 provisioner? user unlock ann
