@@ -103,7 +103,7 @@ def test_a_late_release_leaves_a_hold_that_was_added_since(team, machine, run, r
 
 def test_holds_that_are_set_at_once_keep_both_reasons(team, machine, run):
     def overtake(key):
-        if key == entry_key(2):
+        if key == entry_key(1):
             team.bucket.recover()
             run("b", *HOLD, "sole copy")
 
