@@ -23,7 +23,7 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction
 from hsmctl.integration.rules.integration import Integration, Product
 from hsmctl.integration.rules.oracle import DATA_LOSS, MASTER_KEY
-from hsmctl.key.rules.change_steps import KeyAction, StepKeyName, TokenInputs
+from hsmctl.key.rules.change_steps import KeyAction, StepKeyName, TokenInputs, attributes_of_inputs
 from hsmctl.key.rules.share_checks import ShareInputs
 from hsmctl.token.rules.key import ObjectClass, text
 from hsmctl.token.rules.key_record import key_of_inputs
@@ -88,7 +88,7 @@ def _is_lasting_break(plan: Plan, step: Step, record: _Record | None) -> bool:
     """
     if step.action == AccessAction.DELETE_USER:
         return True
-    renames = step.action == KeyAction.CHANGE_KEY and not {"set:label", "set:id"}.isdisjoint(step.inputs)
+    renames = step.action == KeyAction.CHANGE_KEY and not {"label", "id"}.isdisjoint(attributes_of_inputs(step.inputs))
     if not (renames or step.action == KeyAction.DELETE_KEY):
         return False
     if key_of_inputs(step.inputs).identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.SECRET):
