@@ -4,6 +4,8 @@ import re
 from dataclasses import replace
 
 import pytest
+from support.changes.meanwhile import interrupt
+from support.changes.scenes import END, Scene, hosts_follow, run
 from support.manual_in_memory import Reader
 from support.model.faulty_hsm import SETTINGS, FaultyScene, is_dead, is_degraded, lacks_key, last_listed_key
 from support.model.timeline import MINUTE
@@ -121,3 +123,13 @@ def test_a_repair_names_the_hsm_that_has_joined_since_the_fault_was_seen(scene):
 def test_a_repair_names_the_spare_beside_a_degraded_hsm(scene):
     add_elsewhere(scene)
     assert "the repair buys no HSM, because" in repair_plan(scene, is_degraded)
+
+
+def test_the_hsm_of_a_killed_replacement_is_not_taken_for_one_from_elsewhere(tmp_path):
+    line = f"hsm replace {OLD} {END}"
+    with Scene(line, (hosts_follow,)).set_up(tmp_path / "world") as world:
+        resume = interrupt(world, line, number=3)
+        ran = run(world, line)
+        assert resume.partition(" --")[0] in ran.err
+        assert "also has" not in ran.out + ran.err
+        assert run(world, resume).code == 0

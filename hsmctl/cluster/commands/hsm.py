@@ -178,7 +178,7 @@ def replace_hsm(
 ) -> int:
     """Replace an HSM. The old one is deleted when the new one holds the same number of keys.
 
-    With --repair it is deleted when the others have every key. If a repair stops, repeat the command.
+    With --repair it is deleted when the others have every key. Repeat a stopped repair; resume a killed one.
     """
     if repair and keep_ip:
         raise UsageError("hsm replace", "a repair adds the new HSM before it deletes the old", "leave out --keep-ip")

@@ -30,6 +30,8 @@ class AddedElsewhere(Service):
         purchase_count = sum(step.action == ClusterAction.CREATE_HSM for step in plan.steps)
         if (len(deletions), purchase_count) != (1, 1):
             return plan
+        if any(not operation.has_failed_last_check for operation in self.connection.operations.open_on(plan)):
+            return plan  # that operation may have added the HSM, and the plan's refusal tells how to resume it
         old = deletions[0]
         cluster = self.account.cluster(plan.target)
         context = self.connection.context_of(cluster)
