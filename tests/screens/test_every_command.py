@@ -116,6 +116,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
     },
     "sync": {
         "check": ("", _checked),
+        "matrix": ("", _checked),
         "all": ("", "Fold keys"),
         "hold": ("a reason", "lab is on hold"),
         "release": ("a reason", "Released the hold on lab"),
@@ -238,6 +239,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
 """The other commands, by screen."""
 
 
+@pytest.mark.usefixtures("form_commands")
 @pytest.mark.parametrize("step", [4, pytest.param(1, marks=pytest.mark.slow)], ids=["some forms", "all forms"])
 @pytest.mark.parametrize("noun", [noun.name for noun in NOUNS])
 async def test_every_command_of_a_screen_does_what_it_says(noun: str, step: int, tmp_path: Path) -> None:

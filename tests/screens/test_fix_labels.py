@@ -66,8 +66,9 @@ async def press_fix(stage):
         if isinstance(app.screen, WaitWindow):
             return ""
         if isinstance(app.screen, ModalScreen):
-            title = next((str(part.border_title) for part in app.screen.query("*") if part.border_title), "")
-            return title.partition(" · ")[2] if isinstance(app.screen, ConfirmWindow) else title
+            if isinstance(app.screen, ConfirmWindow):
+                return app.screen._frame._title
+            return next((str(part.border_title) for part in app.screen.query("*") if part.border_title), "")
         if stage.noun != "overview":
             return f"the screen {stage.noun}"
         return next(iter(begun), "")

@@ -119,7 +119,7 @@ async def test_f_opens_the_step_of_the_worst_problem_from_every_tab(tmp_path):
         for noun in (*TABS, "timeline", "log"):
             await visit(stage, noun)
             await stage.pilot.press("f")
-            await stage.sees(f"· Replace {SICK}")
+            await stage.sees(f"Replace {SICK} of", "What happens")
             await stage.press("escape")
 
 
