@@ -106,7 +106,7 @@ def play(cell):
         bought_count = site.bought_count - earlier_count
         judge.judge_purchases(bought_count, faulty_count)
         if ending is Ending.GREEN:
-            judge.judge_size()
+            judge.judge_size(follower.last_try)
         parts = [
             ending,
             *["AWS replaced"] * waits_for_aws,

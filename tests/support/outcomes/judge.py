@@ -103,11 +103,11 @@ class CellJudge:
         if bought_count > self._job.asks_for(self._site) + faulty_count:
             self.broken.setdefault(Rule.ENDS, f"{bought_count} HSMs were bought")
 
-    def judge_size(self):
-        """Once `status` passes, no HSM may be billed that nobody has asked for. AWS can replace one that was to go."""
+    def judge_size(self, last_try):
+        """Once `status` passes, no HSM may be billed that nobody has asked for. A job that failed leaves its spare."""
         site = self._site
         job = self._job
-        keeps_spare = job.has_spare and (not job.is_done(site) or site.faulty in site.cloud.successors)
+        keeps_spare = job.has_spare and last_try.code != 0
         if len(site.cluster.hsms) > len(site.shape.zones) + (keeps_spare or job.grows or job.empties_zone):
             self.broken.setdefault(Rule.REASSURES, f"status passes beside {len(site.cluster.hsms)} billed HSMs")
 
