@@ -20,6 +20,9 @@ def result_lines(run: RunningChange) -> Iterator[Spans]:
         yield sign(Mark.BAD), (f" {run.risk}", TextRole.PLAIN)
     if run.error is None:
         return
-    yield sign(Mark.BAD), (f" {capital(error_text(run.error))}", TextRole.PLAIN)
-    if run.operation_id:
+    yield (
+        sign(Mark.ATTENTION if run.is_partly_done else Mark.BAD),
+        (f" {capital(error_text(run.error))}", TextRole.PLAIN),
+    )
+    if run.operation_id and not run.is_partly_done:
         yield ((f"  {run.change_state.capitalize()} at {run.position}; esc, then x shows the steps", TextRole.MUTED),)

@@ -196,8 +196,11 @@ def test_replace_a_failed_hsm(lab: Rehearsal) -> None:
     results = page.follow()
     assert f"{failed} is unhealthy" in " ".join(results["hsmctl -c prod status orders"].text.split())
     assert f"Type {cluster('orders')['ClusterId'][-6:]} " in output(results, "hsm replace")
-    assert "No problems" in output(results, "--host")
-    assert "2 clients configured" in output(results, "client check")
+    assert "is kept beside its replacement" in output(results, "--host")
+    hsmctl(
+        f"hsm replace {failed} --repair --update-clients --allow-last-copy test --cluster orders --confirm {failed[-6:]}"
+    )
+    hsmctl("sync check orders", (0, 6))
     assert {failed, good} & set(hsms_by_zone("orders")) == {good}
 
 

@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 from threading import Event as ThreadEvent
 
 from hsmctl.base.command import Command, commands_in
-from hsmctl.base.errors import HsmctlError, Interrupted
+from hsmctl.base.errors import HsmctlError, Interrupted, Partial
 from hsmctl.change.rules.event import (
     ENDED_EARLY,
     Event,
@@ -91,6 +91,11 @@ class RunningChange:
         return self.stop_request.is_set() and isinstance(self.error, Interrupted)
 
     @property
+    def is_partly_done(self) -> bool:
+        """Whether every step has run without achieving all that was asked, as when a repair keeps its HSM."""
+        return isinstance(self.error, Partial) and self.done == len(self.plan.steps)
+
+    @property
     def change_state(self) -> ChangeState:
         """Whether it is running, stopped, failed or done."""
         if self.running:
@@ -102,6 +107,8 @@ class RunningChange:
     @property
     def outcome(self) -> str:
         """Its state and title."""
+        if self.is_partly_done:
+            return "Partly done: " + outcome_text(ChangeState.DONE, self.title).partition(": ")[2]
         return outcome_text(self.change_state, self.title)
 
     @property

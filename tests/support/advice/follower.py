@@ -60,6 +60,7 @@ def _reluctance(sides: list[str]) -> int:
 class Follower:
     lab: TwoClusters
     checks: tuple[str, ...] = CHECKS
+    waits_beside_kept_hsm: bool = field(default=False, init=False)
     side: int = -1
     """Which side of a choice is taken; asking somebody counts as the first."""
     knowledge: Mapping[str, str] = field(default_factory=dict)
@@ -83,6 +84,8 @@ class Follower:
     def ending(self) -> str:
         if self.handed_on:
             return "handed on"
+        if self.waits_beside_kept_hsm:
+            return "kept"
         return "repaired" if self.steps else "no alarm"
 
     def follow(self, opening: str = "") -> None:
@@ -103,7 +106,7 @@ class Follower:
                 sides = [unfinished[0]]
             self.saw_a_choice |= len(sides) > 1
             alarm = self._take(_OTHER_ZONE.sub("", sides[self.side]))
-            if self.handed_on:
+            if self.handed_on or self.waits_beside_kept_hsm:
                 return
             alarm = alarm or self._first_alarm()
 
@@ -132,6 +135,8 @@ class Follower:
             self.changed_the_lab = True
         elif _WHO.search(sentence):
             self.handed_on = " ".join(step.split())
+        elif "is back or AWS has replaced it" in sentence and not command:
+            self.waits_beside_kept_hsm = True
         elif "after the next backup" in sentence:
             self.lab.inject("backup-taken")
         elif _LATER.search(sentence):

@@ -40,7 +40,9 @@ def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1, *, 
     assert sum(" --repair " in step for step in follower.steps) <= 1 + failed_orders, follower.transcript
     drill_count = follower.transcript.count("$ hsmctl backup drill")  # each has an HSM in a temporary cluster
     assert follower.transcript.count("calling CreateHsm") <= max(1, drill_count) + failed_orders, follower.transcript
-    if not follower.handed_on:
+    if follower.waits_beside_kept_hsm:
+        assert application.can_start(), follower.transcript
+    elif not follower.handed_on:
         remaining = list(truth.remaining_faults())
         assert not remaining, f"{remaining}\n{follower.transcript}"
         assert application.can_start(), follower.transcript

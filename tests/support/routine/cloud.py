@@ -42,6 +42,9 @@ class Members:
     def lost_with(self, hsm_id: str) -> list[str]:
         return []  # all HSMs hold the same keys
 
+    def back_up(self, hsm_ids: object) -> None:
+        """A backup has what all HSMs have."""
+
     def join(self, hsm_id: str) -> None:
         self.contents.users[hsm_id] = dict(self.users)
         self.hsms[hsm_id] = TrueHsm({}, {})
