@@ -17,6 +17,7 @@ from hsmctl.base.errors import ExitCode
 pytestmark = pytest.mark.extended
 
 WORD = "4d5e6f"
+ACCEPTED = "--allow-last-copy test"
 ADD = f"hsm add orders --zone {ZONES[0]}"
 UNPARK = "cluster scale orders --to 3"
 ANOTHER_ZONE = re.compile("; (or use|for) another AZ.*")
@@ -24,13 +25,16 @@ ERRORS = [INTERNAL_FAILURE, SERVICE_ERROR, INVALID_REQUEST, "ThrottlingException
 
 
 def repair(scene):
-    return scene.run(f"{scene.repair_line} --confirm {WORD}")
+    """With the override, because these tests are about the order, and end once the dead HSM is gone."""
+    return scene.run(f"{scene.repair_line} {ACCEPTED} --confirm {WORD}")
 
 
 def follow(scene, ran):
     """Of two printed choices, the operator takes the first."""
 
     def run(line):
+        if "--repair" in line:
+            line += f" {ACCEPTED}"
         ran = scene.run(line)
         return replace(ran, err=ANOTHER_ZONE.sub("", ran.err))
 

@@ -297,6 +297,8 @@ def test_a_probe_of_a_failed_hsm_ends_with_it(desk):
     desk.clock.sleep(20 * MINUTE)
     run(desk, PROBE)
     run(desk, f"hsm replace {hsm_id} --confirm {hsm_id[-6:]} --allow-stale-clients later --repair")
+    assert "connection test" not in alarms(desk)
+    run(desk, f"hsm replace {hsm_id} --confirm {hsm_id[-6:]} --allow-stale-clients later --repair --allow-last-copy x")
     assert hsm_id not in orders.hsms
     assert "connection test" not in alarms(desk)
 

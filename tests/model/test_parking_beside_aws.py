@@ -90,7 +90,7 @@ def test_an_hsm_that_dies_meanwhile_is_not_deleted_last(is_mute):
         for operation_id in list(scene.cloud.open_operations):
             scene.run(f"operation resume {operation_id} --confirm 4d5e6f")
         assert not scene.cloud.open_operations
-        assert scene.run(f"{PARK} --allow-unequal dead").code == ExitCode.OK
+        assert scene.run(f"{PARK} --allow-unequal dead --allow-last-copy dead").code == ExitCode.OK
         assert list(scene.cluster.former_hsms)[-1] == working_id
 
 

@@ -89,7 +89,7 @@ def test_a_repair_passes(place, neighbor):
         dead_id = list(team.orders.hsms)[place]
         team.orders.set_dead(dead_id, is_dead=True)
         team.cloud.timeline.sleep(10 * MINUTE)
-        change(f"hsm replace {dead_id} --repair {updates(neighbor)}")
+        change(f"hsm replace {dead_id} --repair --allow-last-copy dead {updates(neighbor)}")
 
 
 @pytest.mark.parametrize("neighbor", [is_stopped, is_stale, is_pinned])

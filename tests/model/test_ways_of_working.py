@@ -180,6 +180,11 @@ class Operator:
         ran = self.run(line.replace("REASON", "accepted"))
         if line.startswith(_READS):
             return ran.out if ran.code and not only_lacks_a_listing(ran) else ""
+        if ran.code == ExitCode.PARTIAL and "is kept beside its replacement" in ran.err:
+            for hsm_id in self.scene.cloud.failed_ids(self.scene.cluster.cluster_id):
+                self.scene.cloud.begin_replacement(self.scene.cluster.cluster_id, hsm_id)
+            self.scene.cloud.timeline.sleep(HOUR)
+            return ""
         assert ran.code == ExitCode.OK, f"a step is refused\n{self.transcript}"
         self.scene.cloud.timeline.sleep(40 * MINUTE)
         return ""
@@ -210,7 +215,8 @@ def test_with_a_client_host_the_advice_replaces_the_faulty_hsm(way, fault):
     with working(way, fault) as scene:
         operator = Operator(scene)
         assert operator.follow() == "", operator.transcript
-        assert list(scene.cluster.former_hsms) == [scene.faulty]
+        assert scene.faulty in scene.cluster.former_hsms
+        assert len(scene.cluster.hsms) == 3
         assert len(scene.cloud.purchases) == 1
         assert scene.lost_items == []
 
@@ -238,12 +244,13 @@ def test_routine_scripts_meet_no_prompt_at_a_terminal(way, line):
 
 
 @pytest.mark.parametrize("fault", [is_dead, is_degraded])
-def test_without_a_client_host_one_repair_replaces_a_failed_hsm(fault):
+def test_without_a_client_host_one_repair_serves_until_aws_has_replaced_a_failed_hsm(fault):
     with working(no_host, fault) as scene:
         operator = Operator(scene)
         assert operator.follow() == "", operator.transcript
-        assert len(operator.steps) == 1
-        assert list(scene.cluster.former_hsms) == [scene.faulty]
+        assert [step.split()[1] for step in operator.steps] == ["replace", "remove"]
+        assert scene.faulty in scene.cluster.former_hsms
+        assert len(scene.cluster.hsms) == 3
 
 
 def test_without_a_client_host_a_gap_is_held_and_handed_on_until_it_has_closed():

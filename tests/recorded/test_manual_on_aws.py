@@ -198,7 +198,7 @@ def test_replace_a_failed_hsm(lab: Rehearsal) -> None:
     assert f"Type {cluster('orders')['ClusterId'][-6:]} " in output(results, "hsm replace")
     assert "is kept beside its replacement" in output(results, "--host")
     hsmctl(
-        f"hsm replace {failed} --repair --update-clients --allow-last-copy test --cluster orders --confirm {failed[-6:]}"
+        f"hsm replace {failed} --repair --update-clients --allow-last-copy x --cluster orders --confirm {failed[-6:]}"
     )
     hsmctl("sync check orders", (0, 6))
     assert {failed, good} & set(hsms_by_zone("orders")) == {good}

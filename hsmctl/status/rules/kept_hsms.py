@@ -25,6 +25,8 @@ def with_kept_hsms(problems: Sequence[Problem], facts: Facts) -> tuple[Problem, 
             changed.append(kept[problem.identity])
         elif problem.follows_from in kept:
             changed.append(replace(_as_expected(problem), follows_from=kept[problem.follows_from].identity))
+        elif problem.cause is Cause.PROBE_FAILED and problem.hsms and kept_ids.issuperset(problem.hsms):
+            changed.append(_as_expected(problem))
         else:
             changed.append(problem)
     return tuple(sorted(changed, key=lambda problem: problem.severity.rank))
