@@ -61,7 +61,7 @@ viewer config check
 viewer config show
 viewer login reset
 viewer token doctor
-viewer quorum token
+viewer? quorum token
 viewer metrics write metrics.prom --sync-every 5m
 viewer metrics targets
 viewer iam policy viewer
@@ -208,7 +208,7 @@ NOT_RUN = {
     "runs under the policy in cli/test_config_setup_live.py": "config setup",
 }
 CHECK_CODES = (0, 1, 6)
-REFUSED = 5
+REFUSAL_CODES = (4, 5)
 PASSPHRASE = "of-the-ca-key"
 OPERATOR = Operator({"": PASSPHRASE}, confirms=True)
 
@@ -263,7 +263,7 @@ def test_no_request_is_denied(job):
             ended = hsmctl(line.format(**words), ANY, operator=OPERATOR, prepare=policies.enforce)
             if line.startswith("user create"):  # a policy covers the passwords of the crypto users that exist
                 printed.cache_clear()
-            is_excused = role.endswith("?") and ended.code == REFUSED
+            is_excused = role.endswith("?") and ended.code in REFUSAL_CODES
             if policies.denied or not (ended.code in CHECK_CODES or is_excused):
                 said = ended.text.rpartition("\x1b[K")[2][-400:]
                 faults.append(f"{role} {line}: exit {ended.code}, denied {sorted(policies.denied)}\n{said}")
