@@ -1,6 +1,6 @@
 """Carries many shells and TCP connections of a client host over the standard input and output of one session.
 
-Each of them is a numbered *channel*. A frame is a `HEADER` and its bytes; `host/io/multiplexed_session.py` is the other
+Each of them is a numbered *channel*. A frame is one line; `host/io/multiplexed_session.py` is the other
 end. The argument is the shell. Nothing is stored on the host.
 
 Python 3.6 and the standard library only: this file is sent to client hosts.
@@ -8,7 +8,6 @@ Python 3.6 and the standard library only: this file is sent to client hosts.
 
 import os
 import socket
-import struct
 import subprocess
 import sys
 import threading
@@ -16,14 +15,23 @@ import time
 from contextlib import suppress
 
 READY = b"hsmctl multiplexer 1\n"
-HEADER = struct.Struct("!IBI")
-"""The channel's number, the frame's kind, and the length of its bytes."""
 SHELL, CONNECT, DATA, ERRORS, TAKEN, END = range(6)
 """The kinds of frames. CONNECT has `ADDRESS PORT SECONDS`, and TAKEN the number of bytes that hsmctl has used."""
 CHUNK = 64 * 1024
 WINDOW = 4 * 1024 * 1024
 """How much of a channel's output may be on its way or unused, so that no channel holds up the others."""
 _printing = threading.Lock()
+
+
+def pack_frame(number: int, kind: int, data: bytes) -> bytes:
+    """Return the line of a frame: its bytes with `%` and line ends escaped, its channel and its kind."""
+    return b"%s %d %d\n" % (data.replace(b"%", b"%25").replace(b"\n", b"%0A"), number, kind)
+
+
+def unpack_frame(line: bytes) -> "tuple[int, int, bytes]":
+    """Return the channel, kind and bytes of a frame. Raises ValueError if the line is none."""
+    data, number, kind = line.rsplit(b" ", 2)
+    return int(number), int(kind), data.replace(b"%0A", b"\n").replace(b"%25", b"%")
 
 
 def _write(descriptor: int, data: bytes) -> None:
@@ -129,20 +137,18 @@ class _Channel:
 
     def _print(self, kind: int, data: bytes) -> None:
         with _printing, suppress(OSError):  # the end of the input follows
-            _write(1, HEADER.pack(self._number, kind, len(data)) + data)
+            _write(1, pack_frame(self._number, kind, data))
 
 
 def main() -> None:
     """Serve channels until the input ends. The process then waits for its shells."""
     _write(1, READY)
     channels = {}
-    read = sys.stdin.buffer.read
-    with suppress(struct.error, OSError):
-        while True:
-            number, kind, length = HEADER.unpack(read(HEADER.size))
-            data = read(length)
-            if len(data) < length:
+    with suppress(ValueError, OSError):
+        for line in sys.stdin.buffer:
+            if not line.endswith(b"\n"):  # the session was cut off
                 break
+            number, kind, data = unpack_frame(line)
             if kind in (SHELL, CONNECT):
                 channel = channels[number] = _Channel(number)
                 run = channel.run_shell if kind == SHELL else channel.run_connection

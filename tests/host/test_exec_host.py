@@ -140,6 +140,14 @@ def test_one_session_carries_all_programs_and_connections(tmp_path: Path, versio
     assert len(sessions(tmp_path)) == 1
 
 
+def test_any_bytes_pass_through_the_session_unchanged() -> None:
+    sent = bytes(range(256)) + b"%0A %25 %250A \r\n 1 2\n"
+    with closing(ExecHost("pod", PLAIN, soon())) as host:
+        program = host.open_process(("cat",), soon())
+        program.send(sent + b"end", soon())
+        assert program.read_until("end", soon()) == sent
+
+
 def test_output_that_nobody_reads_is_limited_and_holds_up_nothing() -> None:
     with closing(ExecHost("pod", PLAIN, soon())) as host:
         flood = host.open_process(("yes",), soon())

@@ -153,7 +153,7 @@ def run(program: list[str], *words: str, codes: Collection[int] = (0,), env: Map
 def integrate(program: list[str]) -> None:
     """Give NGINX a key of the lab, add a line to its site, and let a second run keep that."""
     site = ("--product", "nginx", "--server-name", "www.example.com", "--generate", "ec", "--self-signed")
-    run(program, "integration", "apply", "web", *site, "--days", "36500")
+    run(program, "integration", "apply", "web", *site, "--days", "36500", "--crypto-user", "ops_cu")
     site_file = Path("/etc/nginx/conf.d/zz-hsmctl-web.conf")
     site_file.write_text(
         site_file.read_text().replace("    return 204;", "    add_header X-Team payments;\n    return 204;")

@@ -11,14 +11,16 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 from hsmctl.agent import multiplexer
-from hsmctl.agent.multiplexer import CHUNK, CONNECT, DATA, END, ERRORS, HEADER, SHELL, TAKEN, WINDOW
+from hsmctl.agent.multiplexer import CHUNK, CONNECT, DATA, END, SHELL, TAKEN, WINDOW, pack_frame, unpack_frame
 from hsmctl.host.io.framed_shell import PYTHON, FramedSession
 
 _FLUSH_SECONDS = 1.0
+_LONGEST_LINE = 4 * CHUNK
 _DAY = 24 * 3600.0
 """How long the threads wait in one call. It is the users of a channel who have deadlines."""
 
@@ -74,7 +76,7 @@ class MultiplexedSession:
             with self._lock:
                 self._channels.pop(number, None)
         if self.running:
-            self._unsent.put(HEADER.pack(number, kind, len(data)) + data)
+            self._unsent.put(pack_frame(number, kind, data))
 
     def _send_frames(self) -> None:
         while frame := self._unsent.get():
@@ -89,18 +91,11 @@ class MultiplexedSession:
 
     def _frames(self) -> Iterator[tuple[int, int, bytes]]:
         """Yield the frames until the session ends, or prints something else."""
-        arrived = bytearray()
-        while (part := self._session.receive(time.monotonic() + _DAY)) != b"":
-            arrived += part or b""
-            while len(arrived) >= HEADER.size:
-                number, kind, length = HEADER.unpack_from(arrived)
-                if kind not in (DATA, ERRORS, END) or length > CHUNK:
-                    return
-                end = HEADER.size + length
-                if len(arrived) < end:
-                    break
-                yield number, kind, bytes(arrived[HEADER.size : end])
-                del arrived[:end]
+        unfinished = b""
+        with suppress(ValueError):
+            while len(unfinished) <= _LONGEST_LINE and (part := self._session.receive(time.monotonic() + _DAY)) != b"":
+                *lines, unfinished = (unfinished + (part or b"")).split(b"\n")
+                yield from map(unpack_frame, lines)
 
     def _end(self, last_words: bytes) -> None:
         with self._lock:
