@@ -66,7 +66,7 @@ def test_every_fault_fails_the_unit_and_raises_an_alarm_also_between_checks(worl
 
 def test_a_check_that_only_counts_is_no_key_check(world):
     world.context = replace(world.context, user="")
-    assert world.run("sync", "check").code == 0
+    assert world.run("sync", "check").code == 6
     assert world.run_unit().code == 6
     assert world.alarms() == {"KeyCheckAge"}
 
