@@ -29,19 +29,18 @@ MANY = Field(name="size", label="Size", kind=FieldKind.CHOICE, choices=tuple(f"s
         (Field(name="note", label="Note"), ("a", "enter"), False),
         (Field(name="note", label="Note"), ("a", "enter", "enter"), True),
         (SIZE, ("a", "enter", "space", "enter"), True),
-        (MANY, ("a", "enter", *"e-7", "enter"), False),
-        (MANY, ("a", "enter", *"e-7", "enter", "enter"), True),
+        (MANY, ("a", "enter", *"e-7", "enter"), True),
         (MANY, ("a", "enter", *"size-7", "enter"), True),
     ],
 )
-async def test_enter_in_the_last_field_sends_the_form_unless_it_picks(last_field, keys, is_sent):
+async def test_enter_in_the_last_field_sends_a_form_that_has_a_plan(last_field, keys, is_sent):
     sent = []
 
     def run(values):
         sent.append(values)
         return FormAnswer()
 
-    form = Form(path=("key", "generate"), title="Make", help="", fields=(NAME, last_field), changes=True, plans=False)
+    form = Form(path=("key", "generate"), title="Make", help="", fields=(NAME, last_field), changes=True, plans=True)
     async with opened() as stage:
         await stage.app.push_screen(FormWindow(form, {}, run))
         await stage.press(*keys)
