@@ -24,7 +24,7 @@ from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.leftovers import Leftovers
 from hsmctl.initialization.typed_passwords import TypedPasswords
 from hsmctl.sync.removing.removal_check import RemovalCheck
-from hsmctl.sync.repairing.hsm_repair import HsmRepairs
+from hsmctl.sync.repairing.hsm_repair import HsmRepairs, check_no_hsm_is_kept
 
 
 class AllClusterSteps(Service):
@@ -47,9 +47,15 @@ class AllClusterSteps(Service):
             wait, run=partial(self.use(Leftovers).wait_and_report, wait.run)
         )
         runners = {**cluster_playbook.runners, **own_runners}
+
+        def check_result(plan: Plan, results: StepResults) -> None:
+            cluster_playbook.check_result(plan, results)  # a host that is cut off matters more
+            check_no_hsm_is_kept(plan)
+
         return replace(
             cluster_playbook,
             runners=runners,
+            check_result=check_result,
             resuming=self.use(TypedPasswords).ask_before_resuming,
             risk=takeover_warning_after,
             sequel=self._sequel,

@@ -229,11 +229,7 @@ class HsmRepairs(Service):
 
         def check_result(plan: Plan, results: StepResults) -> None:
             playbook.check_result(plan, results)
-            kept = KeptHsm.of(plan.steps[-1].inputs)
-            if kept.kept:
-                what = f"{kept.kept} is kept beside its replacement, and is billed"
-                raise Partial(what, kept.why_kept or "", kept.kept_advice or "")
-            if _UNRESOLVED in results:
+            if _UNRESOLVED in results and not KeptHsm.of(plan.steps[-1].inputs).kept:
                 what = "the HSM is replaced, but the keys are not known to be in order"
                 raise Partial(what, results[_UNRESOLVED], Command("sync check", cluster=plan.cluster_id))
 
@@ -564,6 +560,14 @@ class HsmRepairs(Service):
         return results
 
 
+def check_no_hsm_is_kept(plan: Plan) -> None:
+    """Raise Partial if the plan has ended a repair that keeps its HSM."""
+    kept = KeptHsm.of(plan.steps[-1].inputs) if plan.steps else KeptHsm()
+    if kept.kept:
+        what = f"{kept.kept} is kept beside its replacement, and is billed"
+        raise Partial(what, kept.why_kept or "", kept.kept_advice or "")
+
+
 def _key_trouble(situation: Situation, report: CoverageReport, kept_id: str | None = None) -> str:
     """Return the first problem with keys that is open after this check, unless only a kept HSM lacks the key."""
     problems = (problem for problem in situation.key_problems if hsms_that_missed_keys([problem]) != {kept_id})
@@ -584,11 +588,10 @@ def _with_proof_first(deletion: Step) -> Step:
 
 def _as_announcement(last_copy: Precondition, guard: RepairGuard) -> Precondition:
     """Word the check of a plan that has listed no keys yet. Its warning says what keeping the HSM means."""
-    what = f"{guard.faulty.hsm.hsm_id} is deleted only on proof"
     if all(copy.is_unproven for copy in guard.risks.copies):
         why = f"it must answer, and every crypto user's keys must be listed. {guard.risks.backup}".rstrip(". ")
-        return replace(last_copy, what=what, why=why)
-    return replace(last_copy, what=what, why="for now, " + last_copy.why)
+        return replace(last_copy, why=why)
+    return replace(last_copy, why="for now, " + last_copy.why)
 
 
 def _keeping_warning(hsm_id: str, last_copy: Precondition) -> str:

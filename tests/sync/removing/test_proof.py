@@ -241,6 +241,13 @@ def test_status_only_warns_of_a_kept_hsm_and_after_a_day_offers_a_choice(site):
         assert ("AWS Support" in status) is (wait == DAY)
 
 
+def test_a_kept_hsm_hides_no_host_that_misses_the_new_one(site):
+    old_ids = {*site.cluster.hsms}
+    site.host.is_blocked = lambda hsm_id: hsm_id not in old_ids
+    assert f"hsmctl: {FIRST_HOST} cannot reach the new HSM" in repair(site).err
+    assert FIRST_HOST in site.run("status orders").out
+
+
 def test_a_kept_hsm_stays_critical_while_too_few_work(site):
     repair(site)
     site.cloud.start_deletion(site.cluster.cluster_id, site.other)
