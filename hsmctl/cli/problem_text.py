@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from hsmctl.base.command import advice_lines
+from hsmctl.base.command import Advice, advice_lines, join_text, parts_of
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 
@@ -62,8 +62,18 @@ def _step_lines(steps: Iterable[Fix]) -> Iterator[str]:
     for step in filter(None, steps):
         if step.command and step.says not in ("", explanation):
             explanation = step.says
-            yield f"  {explanation[0].upper()}{explanation[1:].removesuffix('.')}."
+            yield from _sentence_lines(explanation)
         yield from advice_lines("  next: ", step.command or step.says)
+
+
+def _sentence_lines(explanation: str) -> list[str]:
+    """Return an explanation as a sentence, in which each command ends its line and gets no capital or period."""
+    parts = list(parts_of(explanation))
+    if not isinstance(parts[0], Advice):
+        parts[0] = parts[0][:1].upper() + parts[0][1:]
+    if not isinstance(parts[-1], Advice) and (words := parts.pop().removesuffix(".")):
+        parts.append(f"{words}.")
+    return advice_lines("  ", join_text("", parts))
 
 
 def _merge_places(problems: Iterable[ProblemText]) -> Iterable[ProblemText]:

@@ -11,7 +11,10 @@ from support.suggested_commands import comment_faults
 import hsmctl
 from hsmctl.base.command import Command, ShellContext, advice_lines, waive
 from hsmctl.base.errors import Conflict
+from hsmctl.base.fix import Fix
+from hsmctl.base.marks import Mark
 from hsmctl.cli.output import Format, Output
+from hsmctl.cli.problem_text import ProblemText, problem_lines
 
 
 def test_an_alternative_to_a_command_has_its_own_line():
@@ -87,3 +90,18 @@ def test_every_named_log_includes_the_files_with_a_date():
 def test_a_remark_after_a_comma_has_its_own_line():
     advice = Command("doctor", cluster=None) + ", for a bug report"
     assert advice_lines("next: ", advice) == ["next: hsmctl doctor", "      for a bug report"]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "lines"),
+    [
+        ("run ", "; otherwise wait", ["  Run hsmctl doctor", "  otherwise wait."]),
+        ("run ", "", ["  Run hsmctl doctor"]),
+        ("run ", ".", ["  Run hsmctl doctor"]),
+        ("", " shows why.", ["  hsmctl doctor", "  shows why."]),
+    ],
+)
+def test_a_command_in_the_explanation_of_a_step_ends_its_line(before, after, lines):
+    step = Fix(says=before + Command("doctor", cluster=None) + after, command=Command("status", cluster=None))
+    _, *printed = problem_lines([ProblemText(mark=Mark.ATTENTION, says="late", steps=(step,))])
+    assert printed == [*lines, "  next: hsmctl status"]

@@ -167,7 +167,7 @@ def test_the_printed_steps_leave_one_certificate_with_the_id(doubled, command):
     ran = doubled.run(*command.split())
     said = ran.out + ran.err
     assert "has the same id as its renewal" in said
-    Path("exported.pem").write_text(doubled.do(re.search(r"hsmctl\s+(key cert export .*) prints", said)[1]).out)
+    Path("exported.pem").write_text(doubled.do(re.search(r"hsmctl\s+(key cert export .*)\n +afterwards", said)[1]).out)
     doubled.do(re.search(r"hsmctl (key cert import .*)", said)[1].replace("FILE", "exported.pem"))
     assert doubled.do("key cert list -o name").out == "releases\n"
     assert doubled.do("key cert export releases").out == Path("400.pem").read_text()

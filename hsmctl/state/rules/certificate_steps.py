@@ -51,7 +51,7 @@ def shared_id_fix(
         return Fix(says="to leave one, delete the old one", command=_deletion(old, cluster))
     export = Command("key cert export", _uri(successor), cluster=cluster)
     renew = Command("key cert import", Blank("FILE"), cluster=cluster, options={"--key": _uri(old), "--replace": True})
-    return Fix(says="to leave one, give the renewal as FILE, which " + export + " prints", command=renew)
+    return Fix(says="to leave one, save the renewal as FILE: " + export + "; afterwards import it", command=renew)
 
 
 def _deletion(certificate: SeenCertificate, cluster: str) -> Command:

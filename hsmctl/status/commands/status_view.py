@@ -236,7 +236,7 @@ def _split_advice(advice: str | None) -> Fix:
     """
     *sentence, last = parts_of(advice or "")
     if isinstance(last, Command) and sentence[-1:] == [": "]:
-        return Fix(command=last, says="".join(sentence[:-1]))
+        return Fix(command=last, says=join_text("", sentence[:-1]))
     return Fix(says=advice or "")
 
 
