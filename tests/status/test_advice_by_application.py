@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -48,6 +49,7 @@ def test_a_program_finds_the_renewed_certificate_as_it_found_the_old(world, make
     objects = world.real["alpha"].objects
     (old,) = objects.find({"class": 1, "label": b"jars"})
 
+    world.clock.sleep(timedelta(days=4).total_seconds())  # into the last third of its life
     (step,) = re.findall(r"next: hsmctl (key cert import .*)", world.run("status").out)
     world.do(step.replace("FILE", "new.pem"))
 

@@ -127,5 +127,5 @@ def test_a_unit_for_nobody_needs_no_home(monkeypatch):
 def test_an_alert_needs_its_topic_and_its_severity():
     warning = replace(PROBLEM, topic=StatusTopic.HSM, severity=StatusSeverity.WARNING)
     (alert,) = [alert for alert in FINDING_ALERTS if alert.matches(warning)]
-    assert '{topic=~"hsm|zones",severity="warning"}' in alert.expression(StatusSeverity.WARNING)
+    assert '{topic=~"hsm|zones",severity="warning",cause=""}' in alert.expression(StatusSeverity.WARNING)
     assert "severity: critical" in rules_file()
