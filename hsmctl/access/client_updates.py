@@ -1,9 +1,9 @@
 """Updates the HSM addresses on client hosts while HSMs are added or deleted (`--update-clients`).
 
 A client starts only if one of its configured addresses is an HSM, and a new HSM gets a new address.
-`ClientUpdates.choice` takes a plan that changes HSMs and returns two variants: one with steps that update the hosts,
-and one that only warns. In both, the last step reads the hosts again, reports on them and stores their problems for
-`status`.
+`ClientUpdates.choice` takes a plan that changes HSMs and returns its variants: one updates all hosts, one only warns,
+and the default updates just the hosts that would lose their last valid address. In each, the last step reads the hosts
+again, reports on them and stores their problems for `status`.
 
 A host is *outdated* if its addresses are not exactly those of the HSMs, and *stranded* if one of its SDK components has
 no valid address at all.
@@ -107,12 +107,18 @@ class PlanChoice:
 
     updating: Plan
     leaving_alone: Plan
+    default: Plan
+    """For an operator who has chosen neither: it strands no host."""
 
     def updating_plan(self, reason: str) -> Plan:
         """Return the updating plan; with a reason, it accepts hosts that cannot be updated."""
         inputs = replace(ReportInputs.of(self.updating.steps[-1].inputs), allow_stale=reason)
         plan = _with_creations(self.updating, lambda creation: replace(creation, stale_reason=reason or None))
         return _with_last_inputs(plan, inputs).with_waivers({ALLOW_STALE: reason})
+
+    def default_plan(self, reason: str) -> Plan:
+        """Return the default plan; with a reason, it strands the hosts that cannot be updated, and no others."""
+        return self.default.with_waivers({ALLOW_STALE: reason})
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +157,7 @@ class ClientUpdates(Service):
     def choice(self, plan: Plan) -> PlanChoice | None:
         """Return the plan with and without updates of the hosts; None if it changes no HSM that clients use.
 
-        A plan that removes all HSMs leaves no address to write, so both variants are the same and only warn.
+        A plan that removes all HSMs leaves no address to write, so all variants are the same and only warn.
 
         The updating variant ends as partly done if a host of the cluster is left without a valid address. If the plan
         keeps the cluster's size, or gives HSMs to a cluster without ACTIVE ones, that also applies to hosts that cannot
@@ -170,7 +176,7 @@ class ClientUpdates(Service):
         if not _creations(plan) and not _remaining_hsms(cluster, _deleted_ids(plan)):
             parking = _with_final_report(_with_warnings(plan, _parking_warnings(hosts)), cluster)
             parking = self._require_host_for_key_checks(parking, cluster, hosts)
-            return PlanChoice(updating=parking, leaving_alone=parking)
+            return PlanChoice(updating=parking, leaving_alone=parking, default=parking)
         plan = _with_warnings(_with_availability_warnings(plan, hosts), _skipped_warnings(cluster, hosts))
         required = ReportInputs(required_hosts=RequiredHosts.KNOWN)
         if _keeps_size(plan) or not cluster.active_hsms:
@@ -181,19 +187,34 @@ class ClientUpdates(Service):
         if self.context.update_clients:
             leaving_alone = _with_creations(leaving_alone, lambda creation: replace(creation, skips_clients=True))
         updating = _with_creations(plan, lambda creation: replace(creation, updates_clients=True))
+        updating = _with_refusals(updating, _unmanaged_checks(plan, cluster, hosts))
         return PlanChoice(
             updating=_with_last_inputs(_with_final_report(_with_update_steps(updating, hosts), cluster), required),
             leaving_alone=_with_final_report(leaving_alone, cluster),
+            default=_with_final_report(self._stranding_no_host(plan, cluster, hosts), cluster),
         )
 
+    def _stranding_no_host(self, plan: Plan, cluster: Cluster, hosts: _ClassifiedHosts) -> Plan:
+        """Update the hosts whose last valid address the plan deletes, and refuse it for those that cannot be."""
+        names = _losing_last_address(plan, cluster, hosts.serving)
+        locked = _ClassifiedHosts(locked={host: hosts.locked[host] for host in names if host in hosts.locked})
+        plan = _with_refusals(plan, (*_cannot_update_checks(locked), *_unmanaged_checks(plan, cluster, hosts)))
+        updated = {host: hosts.serving[host] for host in names if host not in hosts.locked}
+        others = {host: entries for host, entries in hosts.serving.items() if host not in updated}
+        plan = _with_stale_host_warnings(plan, cluster, replace(hosts, serving=others))
+        if updated:
+            return _with_update_steps(plan, _ClassifiedHosts(serving=updated))
+        return self._require_host_for_key_checks(plan, cluster, hosts)
+
     def as_in(self, plan: Plan, confirmed: Plan) -> Plan:
-        """Return the plan with updates of the hosts if the `confirmed` one has them."""
+        """Return the same variant of the plan as the `confirmed` one is."""
         choice = self.choice(plan)
         if choice is None:
             return plan
-        if any(step.action == AccessAction.UPDATE_CLIENTS for step in confirmed.steps):
-            return choice.updating_plan(ReportInputs.of(confirmed.steps[-1].inputs).allow_stale)
-        return choice.leaving_alone
+        if all(step.action != AccessAction.UPDATE_CLIENTS for step in confirmed.steps):
+            return choice.leaving_alone
+        report = ReportInputs.of(confirmed.steps[-1].inputs)
+        return choice.updating_plan(report.allow_stale) if report.required_hosts else choice.default
 
     def _require_host_for_key_checks(self, plan: Plan, cluster: Cluster, hosts: _ClassifiedHosts) -> Plan:
         """Add a failed precondition if the plan would stop halfway for lack of a connected host.
@@ -650,34 +671,77 @@ def _cannot_update_checks(hosts: _ClassifiedHosts) -> Iterator[Precondition]:
         host: (str(error), Command("client check", host, cluster=SAME_CLUSTER)) for host, error in hosts.unread.items()
     }
     for host, (why, fix) in reasons.items():
-        yield Precondition(
-            what=f"{host} can be updated",
-            problem=f"{host} cannot be updated",
-            holds=False,
-            why=why,
-            fix="to go on without this host: " + waive(ALLOW_STALE) + "; else " + fix,
-            waiver=ALLOW_STALE,
-        )
+        yield _cannot_update(host, why, fix)
+
+
+def _unmanaged_checks(plan: Plan, cluster: Cluster, hosts: _ClassifiedHosts) -> Iterator[Precondition]:
+    """Yield a failed precondition for each host with a file that only a person can save from losing its addresses."""
+    for host, entries in _losing_last_address(plan, cluster, hosts.unmanaged).items():
+        paths = list_names([own_entry.component.path for own_entry in entries])
+        why = f"{paths} would have no valid HSM address, and no configure tool manages it"
+        yield _cannot_update(host, why, "add the address of an HSM that remains, by hand")
+
+
+def _cannot_update(host: str, why: str, fix: str) -> Precondition:
+    return Precondition(
+        what=f"{host} can be updated",
+        problem=f"{host} cannot be updated",
+        holds=False,
+        why=why,
+        fix="to go on without this host: " + waive(ALLOW_STALE) + "; else " + fix,
+        waiver=ALLOW_STALE,
+    )
+
+
+def _with_refusals(plan: Plan, checks: Iterable[Precondition]) -> Plan:
+    """Add the failed checks, except to a repair, for which the other hosts are waiting."""
+    if plan.steps[-1].action == ClusterAction.FINISH_REPAIR:
+        return plan
+    return replace(plan, preconditions=(*plan.preconditions, *checks))
+
+
+def _valid_addresses_after(plan: Plan, cluster: Cluster, host: str) -> set[str]:
+    """Return the addresses that are known to lead a host to an HSM after the plan."""
+    reached_hsms = _remaining_hsms(cluster, {*_deleted_ids(plan), *missed_hsm_ids(plan, host)})
+    return _addresses(reached_hsms) | _reused_addresses(plan)
+
+
+def _reused_addresses(plan: Plan) -> set[str]:
+    return {creation.address for creation in _creations(plan) if creation.address}
+
+
+def _losing_last_address(
+    plan: Plan, cluster: Cluster, entries_by_host: Mapping[str, Sequence[OwnEntry]]
+) -> dict[str, list[OwnEntry]]:
+    """Return the entries whose last valid address is that of an HSM which the plan deletes, by host."""
+    deleted = _addresses([hsm for hsm in cluster.hsms if hsm.hsm_id in _deleted_ids(plan)])
+    losing: dict[str, list[OwnEntry]] = {}
+    for host, entries in entries_by_host.items():
+        valid = _valid_addresses_after(plan, cluster, host)
+        for own_entry in entries:
+            if valid.isdisjoint(own_entry.entry.addresses) and not deleted.isdisjoint(own_entry.entry.addresses):
+                losing.setdefault(host, []).append(own_entry)
+    return losing
 
 
 def _with_stale_host_warnings(plan: Plan, cluster: Cluster, hosts: _ClassifiedHosts) -> Plan:
     """Return the plan with warnings about the hosts that it leaves outdated or stranded.
 
     Stranded hosts are also named in the title, which the operator confirms. A new HSM that is created at a given
-    address (`reused_addresses`) makes that address valid, and such a plan has no warning about merely outdated hosts.
+    address makes that address valid, and such a plan has no warning about merely outdated hosts.
     An address that a host does not reach is not valid for it.
     """
     if _keeps_size(plan):
         return plan
-    reused_addresses = {creation.address for creation in _creations(plan) if creation.address}
     stranded = []
     if existing_hsms(cluster):  # else it depends on which of the old addresses AWS gives back
-        for host in hosts.entries:
-            reached_hsms = _remaining_hsms(cluster, {*_deleted_ids(plan), *missed_hsm_ids(plan, host)})
-            if host in _stranded_hosts(hosts, _addresses(reached_hsms) | reused_addresses):
-                stranded.append(host)
+        stranded = [
+            host
+            for host in hosts.entries
+            if host in _stranded_hosts(hosts, _valid_addresses_after(plan, cluster, host))
+        ]
     outdated = [host for host in hosts.serving if host not in stranded]
-    if outdated and not reused_addresses:
+    if outdated and not _reused_addresses(plan):
         plan = _with_warnings(
             plan, [f"{', '.join(outdated)} will not be updated; " + _update_advice(outdated, cluster)]
         )

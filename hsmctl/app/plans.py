@@ -245,7 +245,7 @@ def blocked_zones(connection: Connection, cluster: Cluster) -> Mapping[str, int]
 
 
 def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
-    """Return both variants of a plan, with and without updates of the client hosts.
+    """Return the variants of a plan, with and without updates of the client hosts.
 
     Return None if the plan neither adds nor deletes HSMs.
     """
@@ -257,13 +257,14 @@ def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
 
 
 def with_clients(connection: Connection, plan: Plan, options: ClientOptions) -> Plan:
-    """Add the updates of client hosts to a plan if the options or the context ask for them, else warnings."""
+    """Add the updates of client hosts that the options or the context ask for, else those that keep a host working."""
     choice = client_choice(connection, plan)
     if choice is None:
         return plan
-    if options.update or (options.update is None and connection.context.update_clients):
+    update = connection.context.update_clients if options.update is None else options.update
+    if update:
         return choice.updating_plan(options.allow_stale)
-    return choice.leaving_alone
+    return choice.default_plan(options.allow_stale) if update is None else choice.leaving_alone
 
 
 def leaves_behind(connection: Connection, operation: Operation, *, ask_aws: bool) -> tuple[LeftBehind, ...]:

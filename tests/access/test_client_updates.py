@@ -20,6 +20,7 @@ CONFIRM = ("--confirm", CLUSTER[-6:])
 REPLACE = ("hsm", "replace", HSMS[0], *CONFIRM)
 REMOVE = ("hsm", "remove", HSMS[0], *CONFIRM)
 UPDATE = "--update-clients"
+NO_UPDATE = "--no-update-clients"
 OTHER = "cluster-zzzzzzzzzzz"
 
 
@@ -95,10 +96,10 @@ def test_without_updates_no_host_is_touched_and_each_is_named(fleet: Fleet) -> N
 
 def test_a_stranded_host_is_in_the_title_and_in_status_until_it_is_configured(fleet: Fleet) -> None:
     fleet.clients.hosts["app2"] = OLD[:1]
-    plan = fleet.plan(*REMOVE)
+    plan = fleet.plan(*REMOVE, NO_UPDATE)
     assert plan["title"].endswith("leaving app2 without a valid HSM address")
     assert plan["warnings"][0].startswith("app2 will have NO VALID HSM ADDRESS")
-    assert "client app2  needs new addresses" in fleet.run(*REMOVE).out
+    assert "client app2  needs new addresses" in fleet.run(*REMOVE, NO_UPDATE).out
     status = fleet.run("status", "-o", "nagios")
     assert (status.code, "app2 has no valid HSM address" in status.out) == (2, True)
     assert fleet.run("client", "configure", "--all").code == 0
@@ -107,10 +108,60 @@ def test_a_stranded_host_is_in_the_title_and_in_status_until_it_is_configured(fl
 
 def test_a_host_that_was_stranded_earlier_is_still_updated(fleet: Fleet) -> None:
     fleet.clients.hosts["app2"] = OLD[:1]
-    fleet.run(*REPLACE)
+    fleet.run(*REPLACE, NO_UPDATE)
+    assert "update-clients" not in fleet.actions("hsm", "remove", HSMS[1])
     fleet.run("hsm", "add", UPDATE)
     assert set(fleet.clients.hosts["app2"]) == fleet.addresses
     assert "app2" not in fleet.run("status").out
+
+
+@pytest.mark.parametrize("words", [REMOVE, REPLACE])
+def test_by_default_only_a_host_that_would_lose_its_last_address_is_updated(fleet: Fleet, words: tuple) -> None:
+    fleet.clients.hosts |= {"app2": OLD[:1], "app3": OLD}
+    fleet.clients.errors["app3"] = Unreachable("app3", "timed out")
+    ran = fleet.run(*words)
+    assert ran.code == 0, ran.err
+    assert (fleet.clients.hosts["app1"], set(fleet.clients.hosts["app2"])) == (OLD, fleet.addresses)
+    assert "VALID HSM ADDRESS" not in ran.err
+
+
+def test_the_setting_leaves_such_a_host_alone(fleet: Fleet) -> None:
+    fleet.clients.hosts["app2"] = OLD[:1]
+    assert fleet.actions(*REMOVE, update_clients=False) == ["delete-hsm"]
+
+
+def _lock(state):
+    return replace(state, locked="it needs sudo")
+
+
+def _take_tools(state):
+    return replace(state, components=tuple(replace(component, own_tool=False) for component in state.components))
+
+
+@pytest.mark.parametrize(("spoil", "options"), [(_lock, ()), (_take_tools, ()), (_take_tools, (UPDATE,))])
+def test_a_host_that_cannot_be_updated_keeps_its_last_address(fleet: Fleet, spoil, options: tuple) -> None:
+    look = fleet.clients.inspect
+    fleet.clients.inspect = lambda host: spoil(look(host)) if host == "app2" else look(host)
+    assert fleet.plan(*REMOVE, *options)["ready"]
+    fleet.clients.hosts["app2"] = OLD[:1]
+    ran = fleet.run(*REMOVE, *options)
+    assert (ran.code, fleet.addresses) == (5, set(OLD))
+    assert "app2 cannot be updated" in ran.err
+    fleet.clients.hosts["app1"] = OLD[:1]
+    assert fleet.run(*REMOVE, *options, "--allow-stale-clients", "retired").code == 0
+    assert (set(fleet.clients.hosts["app1"]), fleet.clients.hosts["app2"]) == (fleet.addresses, OLD[:1])
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_no_host_holds_up_a_repair(fleet: Fleet, is_locked: bool) -> None:
+    first, *others = three_hsms().hsms
+    fleet.plane.held[CLUSTER] = replace(three_hsms(), hsms=(replace(first, state=HsmState.DEGRADED), *others))
+    fleet.clients.hosts["app2"] = OLD[:1]
+    look = fleet.clients.inspect
+    fleet.clients.inspect = lambda host: _lock(look(host)) if is_locked and host == "app2" else look(host)
+    ran = fleet.run(*REPLACE, "--repair", "--allow-last-copy", "it is dead")
+    assert ran.code == 0, ran.err
+    assert set(fleet.clients.hosts["app2"]) == ({OLD[0]} if is_locked else fleet.addresses)
 
 
 @pytest.mark.parametrize("addresses", [("127.99.0.1",), (OLD[0], "127.99.0.1"), ("192.0.2.1",), (UNCONFIGURED,)])

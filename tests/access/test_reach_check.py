@@ -426,11 +426,12 @@ def test_a_deletion_without_an_update_tests_the_hosts_too():
         assert "would reach only one HSM" in site.run(f"hsm replace {site.first_ids[0]}").err
 
 
-def test_a_host_that_keeps_only_addresses_out_of_its_reach_is_called_stranded():
+def test_a_host_that_keeps_only_addresses_out_of_its_reach_is_updated_or_called_stranded():
     with site_of(2) as site:
         site.admits = lambda hsm_id: hsm_id != site.first_ids[1]
-        planned = site.run(f"hsm replace {site.first_ids[0]} --dry-run")
-        assert f"warning: {SECOND_HOST} will have NO VALID HSM ADDRESS" in planned.out
+        line = f"hsm replace {site.first_ids[0]} --dry-run"
+        assert f"write the addresses of the remaining HSMs to {SECOND_HOST}" in site.run(line).out
+        assert f"warning: {SECOND_HOST} will have NO VALID HSM ADDRESS" in site.run(line + " --no-update-clients").out
 
 
 def test_a_replacement_is_no_hsm_that_a_host_had():

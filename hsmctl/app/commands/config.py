@@ -334,7 +334,7 @@ def _context_details(settings: Settings, config: Path) -> ContextDetails:
             WaiverSettings(rule=waiver.rule, about=waiver.about, reason=waiver.reason, until=waiver.until.isoformat())
             for waiver in context.waivers
         ),
-        update_clients=context.update_clients,
+        update_clients=bool(context.update_clients),
         protect=context.protect,
         read_only=context.read_only,
         price_per_hour=None if context.price_per_hour is None else str(context.price_per_hour),

@@ -98,8 +98,8 @@ class Context:
     """Where a team shares journal, locks, holds and checks; None keeps them on this machine."""
     managed_by: str = ""
     """The tool that manages the clusters, such as terraform; plans then warn of drift."""
-    update_clients: bool = False
-    """Whether commands that add or delete HSMs also update the client hosts."""
+    update_clients: bool | None = None
+    """Whether changes of HSMs update the client hosts; None updates only those that would lose their last address."""
     protect: bool = False
     """Whether changes are refused unless --break-glass gives a reason."""
     read_only: bool = False

@@ -283,7 +283,9 @@ def test_no_password_is_asked_for(world, stored):
     assert removal(connection).unmet == ()
 
 
-@pytest.mark.parametrize("line", [PARK, "cluster scale --to 1 --allow-outage test --allow-single-az test"])
+@pytest.mark.parametrize(
+    "line", [PARK, "cluster scale --to 1 --allow-outage test --allow-single-az test --no-update-clients"]
+)
 def test_a_plan_is_refused_if_its_first_deletion_leaves_no_host_for_the_next_key_check(world, stored, line):
     first = three_hsms().hsms[0 if line == PARK else 1]
     assert f"1 delete {first.hsm_id}" in planned(world, stored, line).out
