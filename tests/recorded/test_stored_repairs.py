@@ -34,9 +34,11 @@ def test_the_noted_last_counts_keep_a_dead_hsm(folder: Path, tmp_path: Path) -> 
     with copy_of(folder / "dead", tmp_path / "dead", f"{RECORDED_IN}/dead") as player:
         start_lab(player, code=ExitCode.UNKNOWN)  # the HSM stays dead
         (dead_id,) = [hsm["hsm_id"] for hsm in answer(player, "hsm list") if hsm["state"] == "degraded"]
+        hsm_ids = {hsm["hsm_id"] for hsm in answer(player, "hsm list")}
         _, removal = player.run(Entry(f"hsmctl hsm remove {dead_id} --allow-unequal test --dry-run"))
         _, repair = player.run(Entry(f"hsmctl hsm replace {dead_id} --repair --confirm {dead_id[-6:]}"))
-    assert repair["code"] == ExitCode.CONFLICT, repair["out"] + repair["err"]
+        assert {hsm["hsm_id"] for hsm in answer(player, "hsm list")} == hsm_ids
+    assert repair["code"] == ExitCode.PARTIAL, repair["out"] + repair["err"]
     assert "1 more key" in repair["err"]
     assert removal["code"] == ExitCode.CONFLICT, removal["out"] + removal["err"]
     assert "1 more key" in removal["out"]
