@@ -14,6 +14,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.integration.rules.deletion_warnings import APPLIED
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.picture import draw_screen
 from hsmctl.screens.state.facts.running_change import RunningChange
@@ -38,6 +39,26 @@ async def test_a_deletion_ends_without_a_window_and_its_failed_check_offers_to_d
         assert [str(key.identity) for key in world.tokens.held[HSMS[0]]] == ["c-three"]
         assert not isinstance(stage.app.screen, ResultWindow)
         await stage.shows("key")
+
+
+async def test_the_key_of_an_integration_whose_host_is_gone_is_deleted_with_a_reason(tmp_path):
+    key = aes("tls")
+    world = World([key, aes("zone")])
+    connection = world.hsmctl(folder=tmp_path)
+    keys = [[key.identity.label.hex(), key.identity.key_id.hex()]]
+    connection.journal.append(APPLIED, {"integration": "web on gone", "cluster_id": CLUSTER, "keys": keys})
+    async with staged(connection, (100, 40)) as stage:
+        stage.app.session.arming.arm()
+        await stage.press("K")
+        await stage.pilot.press("ctrl+d")
+        await stage.sees("w waive")
+        await stage.pilot.press("w")
+        await stage.sees("Reason to skip the wait", "Reason to accept the harm")
+        await stage.pilot.press(*"now", "enter", *"retired", "enter", *"tls", "enter")
+        await stage.sees("Done: Delete")
+    assert [str(key.identity) for key in world.tokens.held[HSMS[0]]] == ["zone"]
+    (started,) = (record for record in connection.journal.records() if record["kind"] == "operation-started")
+    assert "retired" in str(started["plan"])
 
 
 async def test_a_script_that_typed_the_reason_into_a_form_still_deletes_its_key(tmp_path):

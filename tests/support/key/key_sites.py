@@ -105,6 +105,7 @@ class TokenSite(Site):
 class ClusterSite(Site):
     def __init__(self, lab: Rehearsal) -> None:
         self._lab = lab
+        self.folder = lab.folder
         self.name = hsmctl("cluster list -o name").out.strip()
 
     def run(self, line: str):
