@@ -20,6 +20,7 @@ from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 from hsmctl.base.time_limit import TimeLimit, apply_limit
 from hsmctl.host.host_choice import HEAD_START_SECONDS, HostChoice, HostSearch
+from hsmctl.host.rules.client_check import DamagedConfiguration
 from hsmctl.host.rules.skipped_hosts import HostDown, Overtaken, skipped_host
 from hsmctl.host.rules.user import Role
 from hsmctl.host.skip_notices import SkipNotices
@@ -172,6 +173,15 @@ def test_if_no_host_answers_each_is_named_with_its_cause(world, line, kind):
     world.consoles.cluster.down = {"app1": kind("SSH", "first cause"), "app2": Unreachable("SSH", "second cause")}
     ran = run(world, line)
     assert "app1: SSH: first cause; app2: SSH: second cause" in " ".join((ran.out + ran.err).split())
+
+
+def test_damaged_configurations_on_all_hosts_are_each_named(world):
+    world.consoles.cluster.down = {
+        host: DamagedConfiguration.in_file(f"{host}.cfg", "cut") for host in ("app1", "app2")
+    }
+    ran = run(world, "user list")
+    assert ran.code == ExitCode.CONFLICT
+    assert "app1: app1.cfg: cut; app2: app2.cfg: cut" in " ".join(ran.err.split())
 
 
 def test_a_refused_ssh_login_is_not_repeated_for_each_session(world):

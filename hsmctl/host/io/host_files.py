@@ -150,7 +150,7 @@ def parse_configuration(path: str, text: str) -> ClientConfiguration:
         entries = read_member(raw, "clusters", list[dict[str, object]])
         clusters = tuple(_parse_cluster(read_member(entry, "cluster", dict[str, object])) for entry in entries)
     except ValueError as error:
-        raise DamagedConfiguration(path, f"not a valid configuration file: {error}") from error
+        raise DamagedConfiguration.in_file(path, f"not a valid configuration file: {error}") from error
     modes = [_retry_mode(raw), *(_retry_mode(entry["cluster"]) for entry in raw["clusters"])]
     return ClientConfiguration(clusters=clusters, retry_mode=next(filter(None, modes), ""))
 

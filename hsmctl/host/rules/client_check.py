@@ -142,9 +142,11 @@ class DamagedConfiguration(Conflict):
     The configure tools need to read it too, and hsmctl does not guess what it held.
     """
 
-    def __init__(self, file: str, why: str) -> None:
+    @classmethod
+    def in_file(cls, file: str, why: str) -> DamagedConfiguration:
+        """Return the error for one file."""
         fix = f"correct {file} in an editor, or replace it with a copy from a working client host of the cluster"
-        super().__init__(file, why, fix)
+        return cls(file, why, fix)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -222,7 +224,7 @@ class Component:
 
     def damage_on(self, host: str) -> DamagedConfiguration:
         """Return the error for a component that `is_damaged`."""
-        return DamagedConfiguration(f"{self.path} on {host}", self.problem)
+        return DamagedConfiguration.in_file(f"{self.path} on {host}", self.problem)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
