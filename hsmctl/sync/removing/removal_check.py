@@ -223,7 +223,7 @@ class RemovalCheck(Service):
             return True
         life = checks.life(cluster, is_due=True)
         deadline = self.clock.now() + (FIRST_METRICS if life.reported_at == NEVER else _SIGN_OF_LIFE_WITHIN)
-        while life.reported_at and life.reported_at < since and not life.failed_ids:
+        while _awaits_metric(life, since):
             if self.clock.now() >= deadline:
                 return False
             PROGRESS.debug("waiting for CloudWatch to show that the last HSM works")
@@ -289,6 +289,13 @@ class RemovalCheck(Service):
         )
         repair = search.repair_command(failed) if failed and not inputs.is_last and not parks else ""
         return replace(risks, failure=next(filter(None, failures), ""), is_only_hsm=is_only_hsm, repair=repair)
+
+
+def _awaits_metric(life: HsmLife, since: datetime) -> bool:
+    """Return whether only metrics tell, and none is known from after `since`. An outage of CloudWatch shows none."""
+    if not life.has_source and life.error:
+        return life.error.is_outage
+    return life.reported_at is not None and life.reported_at < since and not life.failed_ids
 
 
 def _has_no_sign_of_life(cluster: Cluster, life: HsmLife) -> bool:

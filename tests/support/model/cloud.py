@@ -76,6 +76,7 @@ class Cloud(FakePlane):
         self.timeline = Timeline()
         self.mishaps = Mishaps()
         self.obstacles = set()
+        self.metric_reads_to_lose = 0
         self.true = {}
         self.harms = HarmWatch(self)
         self.open_operations = set()

@@ -11,7 +11,7 @@ from zlib import crc32
 from support.model.timeline import DAY, HOUR, MINUTE, moment
 
 from hsmctl.aws.metrics import Sample
-from hsmctl.base.errors import Denied
+from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.cluster.io.audit_log import AuditLogEntries
 
 LATEST = 5 * MINUTE
@@ -32,6 +32,9 @@ class CloudWatch:
         return self.samples_across(dict.fromkeys(hsm_ids, cluster_id), metric, span)
 
     def samples_across(self, hsms, metric, span):
+        if self._cloud.metric_reads_to_lose:
+            self._cloud.metric_reads_to_lose -= 1
+            raise Unreachable("cloudwatch:GetMetricData", "connection reset").as_outage()
         if "metrics denied" in self._cloud.obstacles:
             raise Denied("cloudwatch:GetMetricData", "not authorized")
         if span.total_seconds() > DAY:

@@ -166,6 +166,16 @@ def test_without_a_host_the_last_hsm_needs_a_metric_from_after_the_start(fault, 
         assert (not scene.cluster.hsms) is is_parked
 
 
+@pytest.mark.parametrize("lost_reads", [1, 5])
+@pytest.mark.parametrize(("fault", "is_parked"), [(lambda _: None, True), (is_dead, False)])
+def test_an_outage_of_cloudwatch_does_not_end_the_wait_for_that_metric(fault, is_parked, lost_reads):
+    with playing("plain", others_are_deleted, waits(DAY), has_no_host) as scene:
+        fault(scene)
+        scene.cloud.timeline.later(1, lambda: setattr(scene.cloud, "metric_reads_to_lose", lost_reads))
+        scene.run(f"{PARK_LINE} {CONFIRM}")
+        assert (not scene.cluster.hsms, scene.cloud.metric_reads_to_lose) == (is_parked, 0)
+
+
 def test_a_new_hsm_gets_no_key_that_only_a_dead_one_has():
     with playing("plain", others_are_deleted, waits(DAY), gets_new_key, is_dead) as scene:
         scene.cloud.add_hsm(scene.cluster.cluster_id, "eu-central-1a")
