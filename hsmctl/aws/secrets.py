@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 CURRENT = "AWSCURRENT"
 PENDING = "AWSPENDING"
 
-_MISSING = ("ResourceNotFoundException", "ParameterNotFound")
+_MISSING = ("ResourceNotFoundException", "ParameterNotFound", "InvalidResourceId")
 _EXISTS = ("ResourceExistsException", "ParameterAlreadyExists")
 _REFUSED = ("InvalidRequestException", "InvalidParameterException", "ValidationException", "LimitExceededException")
 _KMS_KEY_ERRORS = ("DecryptionFailure", "EncryptionFailure", "InvalidKeyId")
@@ -116,8 +116,10 @@ class AwsPassword:
     def exists(self) -> bool:
         """Return whether the secret or parameter exists, without reading the password. Raises Denied."""
         if self._is_parameter:
-            with suppress(Denied):  # a role that may read the parameter need not be allowed to describe it
-                return self._describe_parameter(without_version(self._name)) is not None
+            # Its tags are the only thing that IAM can allow for one parameter without its value.
+            with suppress(Denied):  # a role may be allowed only to read the parameter
+                name = without_version(self._name)
+                return self._call("ListTagsForResource", ResourceType="Parameter", ResourceId=name) is not None
             return self._call("GetParameter", Name=self._name) is not None
         description = self._call("DescribeSecret", SecretId=self._name)
         return description is not None and "DeletedDate" not in description

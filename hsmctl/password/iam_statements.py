@@ -83,23 +83,15 @@ def password_statements(
 
 
 def _statements_to_find_copies(sources: Sequence[Source], scope: PolicyScope) -> Iterator[IamStatement]:
-    """Yield what `recovery report` needs to see whether another region has a copy. None of it shows a password.
-
-    DescribeParameters has no resource-level permissions.
-    """
+    """Yield what `recovery report` needs to see whether another region has a copy. None of it shows a password."""
     anywhere = replace(scope, region="*")
-    secret_arns = {
-        arn
-        for source in sources
-        if source.kind is SourceKind.SECRETS_MANAGER
-        for copy in names_of_copies(source, _region_in_arn(source))
-        for arn in _resource_arns(copy, anywhere)
-    }
-    if secret_arns:
-        actions = ("secretsmanager:DescribeSecret",)
-        yield IamStatement(sid="SecretsFind", actions=actions, resources=tuple(sorted(secret_arns)))
-    if any(source.kind is SourceKind.PARAMETER for source in sources):
-        yield IamStatement(sid="ParametersFind", actions=("ssm:DescribeParameters",))
+    copies = [copy for source in sources if source.in_aws for copy in names_of_copies(source, _region_in_arn(source))]
+    for sid, action, kind in (
+        ("SecretsFind", "secretsmanager:DescribeSecret", SourceKind.SECRETS_MANAGER),
+        ("ParametersFind", "ssm:ListTagsForResource", SourceKind.PARAMETER),
+    ):
+        if arns := {arn for copy in copies if copy.kind is kind for arn in _resource_arns(copy, anywhere)}:
+            yield IamStatement(sid=sid, actions=(action,), resources=tuple(sorted(arns)))
 
 
 def _region_in_arn(source: Source) -> str:

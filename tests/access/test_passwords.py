@@ -126,7 +126,7 @@ def test_a_policy_covers_exactly_the_named_secrets() -> None:
     assert resources(PolicyRole.VIEWER) == {
         "ParametersRead": ("arn:aws:ssm:*:*:parameter/app",),
         "SecretsFind": ("arn:aws:secretsmanager:*:*:secret:hsm/admin-??????",),
-        "ParametersFind": ("*",),
+        "ParametersFind": ("arn:aws:ssm:*:*:parameter/app",),
     }
     assert resources(PolicyRole.PROVISIONER)["SecretsSave"] == ("arn:aws:secretsmanager:*:*:secret:hsm/admin-??????",)
     assert "SecretsSave" not in resources(PolicyRole.KMS)

@@ -264,7 +264,8 @@ def test_a_viewer_may_look_for_copies_of_an_admins_password_in_any_region_and_re
     passwords = {"admin": aws_source(f"secretsmanager:{SECRET_ARN}-a1B2c3"), "kmsuser": aws_source("ssm:/hsm/kms")}
     context = replace(world.lab_context(), passwords=passwords)
     secrets, parameters = password_statements(PolicyRole.VIEWER, PolicyScope(region="eu-west-1"), context)
-    assert (secrets.actions, parameters.actions) == (("secretsmanager:DescribeSecret",), ("ssm:DescribeParameters",))
+    assert (secrets.actions, parameters.actions) == (("secretsmanager:DescribeSecret",), ("ssm:ListTagsForResource",))
+    assert parameters.resources == ("arn:aws:ssm:*:*:parameter/hsm/kms",)
     assert "arn:aws:secretsmanager:*:*:secret:hsm/app-??????" in secrets.resources
 
 

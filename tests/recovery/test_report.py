@@ -39,10 +39,12 @@ class Secrets(dict):
 
     get_parameter = describe_secret
 
-    def describe_parameters(self, **request):
+    def list_tags_for_resource(self, **request):
         if self.error == "AccessDeniedException":
-            raise ClientError({"Error": {"Code": self.error}}, "DescribeParameters")
-        return {"Parameters": [{"Name": name} for name in request["ParameterFilters"][0]["Values"] if name in self]}
+            raise ClientError({"Error": {"Code": self.error}}, "ListTagsForResource")
+        if request["ResourceId"] not in self:
+            raise ClientError({"Error": {"Code": "InvalidResourceId"}}, "ListTagsForResource")
+        return {"TagList": []}
 
 
 class TwoRegions(FakeAws):
