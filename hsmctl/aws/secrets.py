@@ -230,6 +230,8 @@ class AwsPassword:
         with suppress(Denied):
             if description := self._describe_parameter(name):
                 return description
+        if self._call("GetParameter", Name=self._name) is None:  # there is no KMS key to lose
+            return {}
         why = (
             f"the KMS key of {self.says} cannot be read, so a new password would be encrypted with aws/ssm, which "
             "every principal of the account may use"

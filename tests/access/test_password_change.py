@@ -316,6 +316,15 @@ def test_a_parameter_whose_kms_key_is_hidden_is_not_written(vault: Vault) -> Non
     assert (vault.stored.parameters, vault.password("admin")) == before
 
 
+def test_a_parameter_that_does_not_exist_yet_hides_no_kms_key(vault: Vault) -> None:
+    vault.stored.denied = {"GetParameterHistory", "DescribeParameters"}
+    del vault.stored.parameters["/hsm/admin"]
+    storage = vault.storage("admin")
+    assert storage.check_replaceable() == ()
+    storage.replace(Secret("another-password"))
+    assert storage.read() == Secret("another-password")
+
+
 def test_a_provisioner_may_read_a_parameters_key_and_copy_it(vault: Vault) -> None:
     allowed = {
         (action, resource.partition(":parameter")[2])
