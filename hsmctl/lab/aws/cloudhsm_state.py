@@ -33,7 +33,9 @@ class HsmRecord:
     since: float
     message: str = ""
     replaces: str = ""
-    """The id of the HSM that this one replaced and got its users and keys from; usually empty."""
+    """The id of the HSM that this one replaced; usually empty."""
+    replaces_failed: bool = False
+    """Whether that HSM had failed, so that AWS could not read its users and keys."""
     measured_from: float = 0.0
     """When CloudWatch gets its first values, if AWS has created it unasked."""
 

@@ -33,12 +33,9 @@ def set_state(context: ServiceContext, cluster: ClusterRecord, state: ClusterSta
 
 
 def start_hsm_process(context: ServiceContext, cluster: ClusterRecord, hsm: HsmRecord) -> None:
-    """Start the process of an HSM: as a clone of an ACTIVE HSM, from a backup, or empty.
-
-    If a fault has emulated AWS replacing an HSM, `hsm.replaces` is the old HSM's id, and the keys and users come from
-    that.
-    """
-    context.processes.build(hsm_place(cluster, hsm), hsm.replaces or clone_source(context, cluster))
+    """Start the process of an HSM: as a clone of an ACTIVE HSM, from a backup, or empty."""
+    origin = successor_source(context, cluster, hsm) if hsm.replaces else clone_source(context, cluster)
+    context.processes.build(hsm_place(cluster, hsm), origin)
 
 
 def hsm_place(cluster: ClusterRecord, hsm: HsmRecord) -> HsmPlace:
@@ -60,6 +57,13 @@ def clone_source(context: ServiceContext, cluster: ClusterRecord) -> str | None:
     """
     backup = backup_to_restore(context, cluster)
     return next(iter(working_ids(context, cluster)), backup.content if backup else None)
+
+
+def successor_source(context: ServiceContext, cluster: ClusterRecord, successor: HsmRecord) -> str:
+    """Return what AWS clones a replacement from: the old HSM, or the `clone_source` if that has failed."""
+    if successor.replaces_failed:
+        return clone_source(context, cluster) or successor.replaces
+    return successor.replaces
 
 
 def resume_process_changes(context: ServiceContext) -> None:

@@ -14,7 +14,7 @@ from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.lab.aws.cloudhsm import CloudHsmService
 from hsmctl.lab.aws.cloudhsm_request import ServiceContext, invalid
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, HsmRecord, new_id
-from hsmctl.lab.aws.cloudhsm_transition import hsm_place
+from hsmctl.lab.aws.cloudhsm_transition import hsm_place, successor_source
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 from hsmctl.lab.faults.fault import HSM_FAILURES, ActiveFaults, Fault
@@ -98,7 +98,7 @@ class AwsReplacements:
                 since = self._waiting_since[hsm.hsm_id] = earlier_waits.get(hsm.hsm_id, context.now)
                 if context.now >= since + (fault.seconds or 0):
                     self._is_under_way = True
-                    _list_successor(context, cluster, hsm)
+                    _list_successor(context, cluster, hsm, has_failed=self._has_failed(hsm))
                     break
         present_ids = {hsm_id for cluster in context.region.clusters.values() for hsm_id in cluster.hsms}
         for fault in self._active.of("hsm-maintenance"):
@@ -119,7 +119,7 @@ def _is_unfinished_successor(hsm: HsmRecord) -> bool:
     return hsm.state is HsmState.CREATE_IN_PROGRESS and hsm.measured_from > 0
 
 
-def _list_successor(context: ServiceContext, cluster: ClusterRecord, old: HsmRecord) -> None:
+def _list_successor(context: ServiceContext, cluster: ClusterRecord, old: HsmRecord, *, has_failed: bool) -> None:
     successor = replace(
         old,
         hsm_id=new_id("hsm"),
@@ -127,13 +127,14 @@ def _list_successor(context: ServiceContext, cluster: ClusterRecord, old: HsmRec
         since=context.now,
         message="",
         replaces=old.hsm_id,
+        replaces_failed=has_failed,
         measured_from=context.now + _FIRST_METRICS_SECONDS,
     )
     cluster.hsms[successor.hsm_id] = successor
 
 
 def _take_over(context: ServiceContext, cluster: ClusterRecord, successor: HsmRecord) -> None:
-    """Stop the old HSM, and once its address is free, start the successor as a clone of one that works."""
+    """Stop the old HSM, and once its address is free, start the successor from one that works or a backup."""
     if context.now < successor.since + max(context.delay, _LISTED_TOGETHER_SECONDS):
         return
     processes = context.processes
@@ -148,4 +149,5 @@ def _take_over(context: ServiceContext, cluster: ClusterRecord, successor: HsmRe
             processes.remove(old.hsm_id)
     elif is_address_free and processes.state(successor.hsm_id) is ProcessState.GONE:
         working_ids = (hsm.hsm_id for hsm in cluster.active_hsms if processes.state(hsm.hsm_id) is ProcessState.RUNNING)
-        processes.build(hsm_place(cluster, successor), next(working_ids, successor.replaces))
+        origin = next(working_ids, successor_source(context, cluster, successor))
+        processes.build(hsm_place(cluster, successor), origin)

@@ -14,15 +14,15 @@ from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.aws.cloudhsm_request import Operation, ServiceContext
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, HsmRecord, new_ec2_id, new_id
-from hsmctl.lab.aws.cloudhsm_transition import hsm_place
+from hsmctl.lab.aws.cloudhsm_transition import hsm_place, successor_source
 from hsmctl.lab.aws.json_model import Members
-from hsmctl.lab.faults.fault import ActiveFaults, Fault
+from hsmctl.lab.faults.fault import HSM_FAILURES, ActiveFaults, Fault
 from hsmctl.lab.hsm_processes import HsmPlace
 
 Run = Callable[[Operation, Members], Members]
 """Runs an operation of the emulated service in the lab's region."""
-ReplaceHsm = Callable[[str, HsmPlace], None]
-"""Replaces the process of the HSM with this id by a new one, which gets its users and keys."""
+ReplaceHsm = Callable[[str, HsmPlace, str], None]
+"""Replaces the process of the first id's HSM by a new one, with the users and keys of the last id's HSM or backup."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,11 +74,12 @@ class ServiceFaults:
             state=HsmState.CREATE_IN_PROGRESS,
             since=context.now,
             replaces=old_hsm.hsm_id,
+            replaces_failed=bool(self.active.of(*HSM_FAILURES, hsm=old_hsm.hsm_id)),
         )
         del cluster.hsms[old_hsm.hsm_id]
         cluster.hsms[new_hsm.hsm_id] = new_hsm
         context.state.save()
-        self.replace_hsm(old_hsm.hsm_id, hsm_place(cluster, new_hsm))
+        self.replace_hsm(old_hsm.hsm_id, hsm_place(cluster, new_hsm), successor_source(context, cluster, new_hsm))
         return {}
 
 

@@ -178,11 +178,11 @@ class Fleet:
         hsm.folder.removing.touch()
         self._run_in_background(self._remove, hsm)
 
-    def replace_hsm(self, hsm_id: str, place: HsmPlace) -> None:
-        """Replace an HSM with a clone, possibly at the same address; returns before the clone runs."""
+    def replace_hsm(self, hsm_id: str, place: HsmPlace, clone_of: str) -> None:
+        """Replace an HSM with a clone of an HSM or a backup, possibly at the same address; returns before the clone runs."""
         old = self._hsms[hsm_id]
         old.folder.removing.touch()  # first, so that two HSMs never have the same address
-        new = self._add(place, self._origin(hsm_id))
+        new = self._add(place, self._origin(clone_of))
         new.reported_state = ProcessState.BUILDING
         self._run_in_background(partial(self._finish_replacement, old), new)
 

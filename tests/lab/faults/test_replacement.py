@@ -7,6 +7,7 @@ from support.lab.emulated_aws import ZONES, EmulatedAws, active, add_hsm, cluste
 
 from hsmctl.lab.faults.fault import ActiveFaults, new_fault
 from hsmctl.lab.faults.replacement import AwsReplacements
+from hsmctl.lab.faults.service import ServiceFaults
 
 pytestmark = pytest.mark.extended
 
@@ -35,6 +36,10 @@ class Lab:
     def fail_first(self):
         self.inject("node-down", hsm=self.first["HsmId"])
 
+    def delete_second(self):
+        self.client.delete_hsm(ClusterId=self.cluster_id, HsmId=self.second["HsmId"])
+        assert self.shown("HsmId") == [self.first["HsmId"]]
+
     def wait(self, seconds):
         for _ in range(seconds):
             self.aws.instead.advance()
@@ -58,6 +63,32 @@ def test_a_failed_hsm_is_replaced_on_its_interface_after_the_given_time(lab):
     _, successor = lab.hsms()
     assert successor == lab.first | {"HsmId": successor["HsmId"]}
     assert lab.aws.processes.originals[successor["HsmId"]] == lab.second["HsmId"]
+
+
+@pytest.mark.parametrize(("has_failed", "origin"), [(True, "backup-"), (False, "hsm-")])
+def test_the_successor_of_an_only_hsm_comes_from_a_backup_if_that_hsm_has_failed(lab, has_failed, origin):
+    lab.delete_second()
+    if has_failed:
+        lab.fail_first()
+    lab.faults.add(replace(new_fault("hsm-maintenance", seconds=1), detail={"hsms": lab.shown("HsmId")}))
+    lab.wait(20)
+    (successor_id,) = lab.shown("HsmId")
+    assert lab.aws.processes.originals[successor_id].startswith(origin)
+
+
+@pytest.mark.parametrize(("has_failed", "origin"), [(True, "backup-"), (False, "hsm-")])
+def test_an_only_hsm_that_is_replaced_at_once_passes_on_its_keys_unless_it_has_failed(lab, has_failed, origin):
+    lab.delete_second()
+    if has_failed:
+        lab.fail_first()
+    origins = []
+    service = ServiceFaults(
+        active=lab.faults,
+        run=lab.aws.cloudhsm.run_lab_operation,
+        replace_hsm=lambda _old_id, _place, clone_of: origins.append(clone_of),
+    )
+    service.apply(new_fault("hsm-replaced", hsm=lab.first["HsmId"]))
+    assert origins[0].startswith(origin)
 
 
 def test_a_maintenance_replaces_each_hsm_once_and_ends(lab):
