@@ -312,9 +312,14 @@ def test_an_unhealthy_hsm_is_replaced_after_the_new_one_is_active(tmp_path: Path
     sick = replace(cluster.hsms[0], state=HsmState.DEGRADED)
     outside, connection = opened(replace(cluster, hsms=(sick, *cluster.hsms[1:])), tmp_path)
     outside.estate.keys[HSMS[0]] = ()
-    told = {SafetyCheck.COUNTS: "it is dead"}
-    plan = connection.use(Hsms).plan_replace(connection.account.cluster_or_only(None), HSMS[0], told, keep_ip=False)
-    plan = with_guards(connection, plan, told)
+
+    def planned(told):
+        described = connection.account.cluster_or_only(None)
+        return with_guards(connection, connection.use(Hsms).plan_replace(described, HSMS[0], told, keep_ip=False), told)
+
+    unequal = {SafetyCheck.COUNTS: "it is dead"}
+    assert [check.waiver for check in planned(unequal).unmet] == ["--allow-last-copy"]
+    plan = planned({**unequal, SafetyCheck.LAST_COPY: "its keys may be lost"})
     assert plan.unmet == ()
     assert run(connection, plan) == [
         ClusterAction.CREATE_HSM,
