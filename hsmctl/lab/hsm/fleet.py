@@ -179,7 +179,7 @@ class Fleet:
         self._run_in_background(self._remove, hsm)
 
     def replace_hsm(self, hsm_id: str, place: HsmPlace, clone_of: str) -> None:
-        """Replace an HSM with a clone of an HSM or a backup, possibly at the same address; returns before the clone runs."""
+        """Replace an HSM with a clone of an HSM or a backup, possibly at the same address; returns before it runs."""
         old = self._hsms[hsm_id]
         old.folder.removing.touch()  # first, so that two HSMs never have the same address
         new = self._add(place, self._origin(clone_of))
