@@ -18,7 +18,9 @@ from hsmctl.cluster.rules.count_gaps import FRESH
 from hsmctl.cluster.rules.log_search import LogSearch
 from hsmctl.cluster.rules.past_doubts import DOUBTS_LAST, Rise, past_doubt
 from hsmctl.cluster.safety_checks import KEY_COUNT_METRIC
+from hsmctl.cluster.successors import Successors
 from hsmctl.connection import Service
+from hsmctl.state.rules.observation import NEVER
 
 _NEW_KEYS = LogSearch(any_of=tuple(sorted(CREATES)))
 
@@ -69,7 +71,7 @@ class PastDoubts(Service):
         """Read the days on which a count changed. An absence can be longer, so read each HSM's first and last too."""
         metrics = self.use(AwsMetrics)
         cluster_id = cluster.cluster_id
-        hsm_ids = [hsm.hsm_id for hsm in cluster.hsms]
+        hsm_ids = [*(hsm.hsm_id for hsm in cluster.hsms), *self._former_ids(cluster, cleared_at)]
         now = self.clock.now()
         since = max(now - DOUBTS_LAST, min(cleared_at.values()))
         changes = metrics.days_of_change(cluster_id, hsm_ids, KEY_COUNT_METRIC, since)
@@ -87,6 +89,14 @@ class PastDoubts(Service):
                 known = samples[hsm_id]
                 known += [sample for sample in values if not known or sample.at > known[-1].at]
         return _since(samples, since)
+
+    def _former_ids(self, cluster: Cluster, judged_ids: Collection[str]) -> list[str]:
+        """Return the HSMs that have left, and were last seen after one of these had been ordered."""
+        roster = self.use(Successors).roster(cluster)
+        present_ids = {hsm.hsm_id for hsm in cluster.hsms}
+        joined = (seen.joined_after or NEVER for seen in roster.hsms if seen.hsm_id in judged_ids)
+        since = min(joined, default=NEVER)
+        return [seen.hsm_id for seen in roster.hsms if seen.hsm_id not in present_ids and seen.last_seen >= since]
 
     def _is_copy(self, cluster_id: str, rise: Rise) -> bool:
         """Return whether the logs of that time can be read and are still kept, and show no new key."""

@@ -7,6 +7,8 @@ Equal counts today do not rule that out, because the HSM can have missed another
 
 The same holds if all the others were away while its own count changed. A doubt is forgiven if the lower count then rose
 to the higher one, and the audit logs show no new key: AWS has then copied what was missing.
+
+For the time before any HSM that stays was counted, the HSMs of that time stand in. Replacing them ends no doubt.
 """
 
 from __future__ import annotations
@@ -60,12 +62,17 @@ def past_doubt(samples: Samples, hsm_id: str, other_ids: Collection[str], is_cop
     """Say what has put an HSM in doubt, as words to follow its id; empty if nothing has.
 
     Args:
-        samples: The key counts by the minute. Times at which no count changed may be left out.
+        samples: The key counts by the minute, also of former HSMs. Times at which no count changed may be left out.
+        other_ids: The HSMs that stay.
         is_copy: Whether the audit logs can be read, and show no new key.
     """
     own = counts_by_minute(samples, [hsm_id])[hsm_id]
     others = counts_by_minute(samples, sorted(other_ids))
-    periods = [*_still_periods(own, list(others.values())), *_absences(hsm_id, own, others)]
+    stand_ins = _counts_before(others, counts_by_minute(samples, sorted(samples.keys() - {hsm_id, *other_ids})))
+    compared = [*others.values(), *stand_ins.values()]
+    periods = [*_still_periods(own, compared), *_own_absences(hsm_id, own, compared)]
+    for group in (others, stand_ins):  # the pause between an HSM's counts and its successor's is no absence
+        periods += _absences_of_others(own, group)
     periods.sort(key=lambda period: (period.end, not period.away_ids))
     rises = []
     for period, later in zip(periods, [*periods[1:], None], strict=False):
@@ -76,6 +83,17 @@ def past_doubt(samples: Samples, hsm_id: str, other_ids: Collection[str], is_cop
         if period.away_ids or abs(later.gap) < abs(period.gap):
             rises.append((period, _rise(period, later)))
     return next((_describe(period, hsm_id) for period, rise in rises if not is_copy(rise)), "")
+
+
+def _counts_before(
+    staying: Mapping[str, CountsByMinute], former: Mapping[str, CountsByMinute]
+) -> dict[str, CountsByMinute]:
+    """Return the counts of the former HSMs from before the first count of an HSM that stays."""
+    first = min((minute for counts in staying.values() for minute in counts), default=None)
+    return {
+        hsm_id: {minute: count for minute, count in counts.items() if first is None or minute < first}
+        for hsm_id, counts in former.items()
+    }
 
 
 def _has_only_risen(period: _Period, later: _Period) -> bool:
@@ -126,11 +144,15 @@ def _nearest(counts: Collection[int], own: int) -> int:
     return min(counts, key=lambda count: abs(count - own))
 
 
-def _absences(hsm_id: str, own: CountsByMinute, others: Mapping[str, CountsByMinute]) -> Iterator[_Period]:
-    """Yield each time in which one side was away while the other's keys changed, with its count from before."""
+def _own_absences(hsm_id: str, own: CountsByMinute, others: Sequence[CountsByMinute]) -> Iterator[_Period]:
+    """Yield each time in which the HSM was away while the others' keys changed, with its count from before."""
     for left, back in _silences(list(own)):
-        if changed := [count for counts in others.values() if (count := _changed_to(counts, left, back)) is not None]:
+        if changed := [count for counts in others if (count := _changed_to(counts, left, back)) is not None]:
             yield _Period(start=left, end=back, own=own[left], other=_nearest(changed, own[left]), away_ids=(hsm_id,))
+
+
+def _absences_of_others(own: CountsByMinute, others: Mapping[str, CountsByMinute]) -> Iterator[_Period]:
+    """Yield each time in which all the others were away while the HSM's keys changed, with their count from before."""
     for left, back in _silences(sorted({minute for counts in others.values() for minute in counts})):
         if (count := _changed_to(own, left, back)) is not None:
             before = {other_id: counts[left] for other_id, counts in others.items() if left in counts}
