@@ -258,13 +258,19 @@ def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
 
 def with_clients(connection: Connection, plan: Plan, options: ClientOptions) -> Plan:
     """Add the updates of client hosts that the options or the context ask for, else those that keep a host working."""
+    from hsmctl.change.rules.client_options import ALLOW_STALE
+
     choice = client_choice(connection, plan)
     if choice is None:
         return plan
     update = connection.context.update_clients if options.update is None else options.update
     if update:
         return choice.updating_plan(options.allow_stale)
-    return choice.default_plan(options.allow_stale) if update is None else choice.leaving_alone
+    # The override accepts stranded hosts. If it answers a refusal, it covers only those that cannot be updated.
+    is_refused = any(check.waiver == ALLOW_STALE for check in choice.default.unmet)
+    if update is None and (is_refused or not options.allow_stale):
+        return choice.default_plan(options.allow_stale)
+    return choice.leaving_alone
 
 
 def leaves_behind(connection: Connection, operation: Operation, *, ask_aws: bool) -> tuple[LeftBehind, ...]:

@@ -125,9 +125,10 @@ def test_by_default_only_a_host_that_would_lose_its_last_address_is_updated(flee
     assert "VALID HSM ADDRESS" not in ran.err
 
 
-def test_the_setting_leaves_such_a_host_alone(fleet: Fleet) -> None:
+def test_the_setting_and_the_override_leave_such_a_host_alone(fleet: Fleet) -> None:
     fleet.clients.hosts["app2"] = OLD[:1]
     assert fleet.actions(*REMOVE, update_clients=False) == ["delete-hsm"]
+    assert fleet.actions(*REMOVE, "--allow-stale-clients", "later") == ["delete-hsm"]
 
 
 def _lock(state):
