@@ -78,19 +78,23 @@ def _ordered_size(purchase: Purchase, situation: Situation) -> int:
     kept = (other for other in (*unfinished, *later) if other.hsm_id not in situation.actions.deleted_ids)
     still_needed = sum(other.faulty_id in present_ids for other in kept)
     places = {situation.roster.line_of(hsm_id)[-1] for hsm_id in purchase.original}
-    return len(places) - len(unfinished) + added + still_needed - len(_removed_meanwhile(purchase, situation))
+    return len(places) - len(unfinished) + added + still_needed - _removal_count(purchase, situation, added)
 
 
-def _removed_meanwhile(purchase: Purchase, situation: Situation) -> set[str]:
-    """Return the HSMs from before the fault that the operator has removed while a repair kept the failed one."""
+def _removal_count(purchase: Purchase, situation: Situation, added_count: int) -> int:
+    """Return by how many HSMs the operator has meant to shrink the cluster since a repair kept the failed one.
+
+    Once that one has left, a removal can be meant for the HSM too many. It then only makes up for an addition.
+    """
     roster = situation.roster
     faulty = roster.find(purchase.faulty_id)
     is_present = any(hsm.hsm_id == purchase.faulty_id for hsm in situation.cluster.hsms)
     if faulty is None or is_present or purchase.faulty_id not in situation.actions.kept_at:
-        return set()
+        return 0
     bought_ids = {other.hsm_id for other in situation.purchases if other.faulty_id}
     removed_ids = situation.actions.removed_ids.intersection(purchase.original) - bought_ids
-    return {seen.hsm_id for seen in roster.hsms if seen.hsm_id in removed_ids and seen.last_seen < faulty.last_seen}
+    earlier_count = sum(seen.hsm_id in removed_ids and seen.last_seen < faulty.last_seen for seen in roster.hsms)
+    return earlier_count + min(len(removed_ids) - earlier_count, added_count)
 
 
 def _successor(purchase: Purchase, situation: Situation) -> Hsm | None:
