@@ -100,8 +100,7 @@ def play(cell):
         if waits_for_aws:
             _replace_failed_hsms(site)
             judge.fault_lasts &= bool(fault.says)  # else the failure was all of it
-            follower.forget_results()
-            last_status = follower.follow()
+            last_status = follower.follow_anew()
         ending = judge.ending_of(last_status, follower.last_check, follower.refusals_of_advice(last_status))
         bought_count = site.bought_count - earlier_count
         judge.judge_purchases(bought_count, faulty_count)

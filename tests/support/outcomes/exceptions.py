@@ -74,6 +74,12 @@ DECLARED = (
     ),
     Declared(
         Rule.REASSURES,
+        "AZ refuses/during/replace/.*",
+        "billed HSMs",
+        "the operator has added an HSM in another AZ by hand, and has not yet removed the old one",
+    ),
+    Declared(
+        Rule.REASSURES,
         "degraded HSM/during/check/.*",
         "passes",
         "the HSM answers and has every key, which is all that the check is about. It warns, and status fails",

@@ -56,9 +56,16 @@ class Follower:
 
     def follow(self):
         """Return the last result of `status`, once that passes or has no step left that could help."""
-        ran = self.last_try
+        return self._follow(self.last_try)
+
+    def follow_anew(self):
+        """The cluster has changed by itself: earlier hints are outdated, and every step is worth another try."""
+        self._results.clear()
+        return self._follow(None)
+
+    def _follow(self, ran):
         for _ in range(_MOST_STEPS):
-            line = self._new_step(ran) if ran.code else None
+            line = self._new_step(ran) if ran and ran.code else None
             if line is None and self._may_try_again():
                 ran = self.run_job()
                 continue
@@ -75,10 +82,6 @@ class Follower:
             if line.startswith("sync hold set"):  # the one success whose next step belongs to a cure
                 ran = self._run(f"sync check {self._site.cluster.cluster_id}")
         return self._run(STATUS_LINE)
-
-    def forget_results(self):
-        """The cluster has changed by itself, so every step is worth another try."""
-        self._results.clear()
 
     def _may_try_again(self):
         """Return whether the job is worth another try, now with the overrides that it has asked for."""
