@@ -8,7 +8,7 @@ from support.net.collected_networks import answers, collect
 from support.net.connectivity import codes, deciding, row, scenario
 from support.net.inspected_networks import private_nat_as_client
 from support.net.net_cli import data_of, net, world_of
-from support.net.network_rows import allowed, group, interface, subnet
+from support.net.network_rows import allowed, group, interface, subnet, table
 from support.net.network_world import SnapshotNetwork
 from support.net.printed_commands import run_command
 
@@ -331,3 +331,33 @@ def test_a_range_whose_nat_gateway_no_longer_sends_is_not_called_allowed(is_dele
         document["snapshot"]["NatGateways"].clear()
         document["snapshot"]["NetworkInterfaces"].remove(row(document, "NetworkInterfaces", "eni-nat"))
     assert doubts(check(document, "10.1.9.0/24")) == {Invisible.NO_HOSTS}
+
+
+def empty_beside_the_hsms():
+    """An admitted subnet without hosts in the HSMs' VPC, whose default route leads to a NAT gateway elsewhere."""
+    document = scenario("peering")
+    document["snapshot"]["Subnets"].append(subnet("subnet-tasks", "vpc-h", "10.0.12.0/24"))
+    row(document, "NetworkAcls", "acl-h")["Associations"].append({"SubnetId": "subnet-tasks"})
+    row(document, "RouteTables", "rtb-h")["Routes"].append(NAT_ROUTE)
+    admit_only(document, cidrs=["10.0.12.0/24"])
+    return document
+
+
+@pytest.mark.parametrize("source", ["subnet-tasks", "10.0.12.0/24"])
+def test_an_admitted_empty_range_in_the_vpc_of_the_hsms_is_allowed(source):
+    assert check(empty_beside_the_hsms(), source).verdict == "reachable"
+
+
+def test_an_empty_range_in_the_vpc_of_the_hsms_is_not_checked_if_it_has_a_nat_gateway_without_a_route():
+    document = empty_beside_the_hsms()
+    gateway = interface("eni-nat", "subnet-tasks", "10.0.12.9", check=False) | {"InterfaceType": "nat_gateway"}
+    document["snapshot"]["NetworkInterfaces"].append(gateway)
+    assert doubts(check(document, "subnet-tasks")) == {Invisible.NO_HOSTS}
+
+
+def test_an_empty_range_in_the_vpc_of_the_hsms_is_not_checked_if_a_route_to_them_has_lost_its_nat_gateway():
+    document = empty_beside_the_hsms()
+    dead_route = NAT_ROUTE | {"DestinationCidrBlock": "10.0.1.0/24", "State": "blackhole"}
+    home = row(document, "Vpcs", "vpc-h")
+    document["snapshot"]["RouteTables"].append(table("rtb-behind", home, ["sn-app"], dead_route, main=False))
+    assert doubts(check(document, "subnet-tasks")) == {Invisible.NO_HOSTS}

@@ -114,10 +114,10 @@ def test_an_interface_that_the_client_names_counts(client, fields):
 
 
 @pytest.mark.parametrize("kind", ["vpc_endpoint", "ec2_instance_connect_endpoint"])
-def test_a_range_without_a_host_is_not_checked(kind):
+def test_a_range_without_a_host_is_judged_by_its_addresses(kind):
     document = beside_the_tasks({"InterfaceType": kind})
     document["snapshot"]["NetworkInterfaces"].remove(row(document, "NetworkInterfaces", "eni-app"))
-    assert verdict(document, TASKS) == "unknown"
+    assert verdict(document, TASKS) == "reachable"
 
 
 def with_isolated_subnet():

@@ -58,6 +58,7 @@ from hsmctl.net.rules.members import (
     is_fully_visible,
     is_known_empty,
     is_known_vacant,
+    may_have_had_nat,
     members_by_part,
     members_of_group,
     nat_routes,
@@ -152,8 +153,9 @@ class _PairCheck:
         in a VPC but in none of its subnets (`is_unused`) are skipped, unless there are no others. So are the empty
         subnets of a range that only pods use, because a pod there would have its node's address too.
 
-        A range without any host is not checked: nothing shows which subnets and addresses its hosts will use, nor
-        whether it has lost a NAT gateway. But if private NAT gateways send from it, their addresses stand for it.
+        A range without any host raises no alarm, because nothing shows which subnets and addresses its hosts will use.
+        Nor is it allowed if it may have lost a NAT gateway. If private NAT gateways send from it, their addresses stand
+        for the range.
         """
         try:
             parts = split_range(cidr, self._snapshot.prefixes())
@@ -178,7 +180,7 @@ class _PairCheck:
             elif pod_vpc_ids.isdisjoint(subnet.vpc_id for subnet in self._snapshot.subnets_at(part.address)):
                 results[part] = self._check_empty_part(part, vacancy)
         pairs = self._merge_results(results)
-        if is_vacant and self._concern_no_host(pairs):
+        if is_vacant and self._concern_no_host(pairs, cidr, parts):
             sentence = f"no host is in {self.client.name} now. To check a future host, give its address as the client."
             pairs = self._unchecked_results(_no_hosts_finding(self.client.name, sentence))
         if has_gateways(self._snapshot, self.client, cidr):
@@ -197,9 +199,13 @@ class _PairCheck:
                 results[min(by_address)] = tuple(merge_alternatives(pairs, NetSeverity.DEGRADED) for pairs in by_port)
         return results
 
-    def _concern_no_host(self, pairs: Sequence[PairResult]) -> bool:
-        """Return whether the results for a vacant range are about no host. AWS does not show the hosts of a site."""
-        return not (self._query.expects_hosts or may_be_on_premises(pairs))
+    def _concern_no_host(self, pairs: Sequence[PairResult], cidr: Cidr, parts: Sequence[Cidr]) -> bool:
+        """Return whether the results for a vacant range report a fault, or a path, that may concern nobody."""
+        if self._query.expects_hosts or may_be_on_premises(pairs):  # AWS does not show the hosts of a site
+            return False
+        if self._hsm and all(pair.visible_verdict is NetVerdict.REACHABLE for pair in pairs):
+            return may_have_had_nat(self._snapshot, self.client, cidr, parts, self._hsm)
+        return True
 
     def _nearest_members(self, part: Cidr, candidates: Sequence[Endpoint]) -> list[Endpoint]:
         """Return the members of a part that are meant if several VPCs have its addresses."""

@@ -118,6 +118,21 @@ def nat_routes(snapshot: Snapshot, client: Client, cidr: Cidr, hsm: Endpoint) ->
     return vpcs_by_gateway
 
 
+def may_have_had_nat(snapshot: Snapshot, client: Client, cidr: Cidr, parts: Sequence[Cidr], hsm: Endpoint) -> bool:
+    """Return whether a range without hosts may stand for a NAT gateway that is deleted, or has lost its route.
+
+    A gateway that was deleted with its route leaves no trace, so that can be true of every range outside the HSM's VPC.
+    Inside it nobody needs a gateway, so it takes one in the range, or a route that leads the HSM's address to one.
+    """
+    subnets = (subnet for part in parts for subnet in snapshot.subnets_at(part.address))
+    if any(subnet.vpc_id != hsm.vpc_id for subnet in subnets if client.vpc_id in ("", subnet.vpc_id)):
+        return True
+    if any(interface.of_nat_gateway for interface in _in_range(snapshot, client, cidr)):
+        return True
+    choices = (choose_route(table, hsm.address) for table in snapshot.tables.values() if table.vpc_id == hsm.vpc_id)
+    return any(choice and choice.route.kind is TargetKind.NAT for choice in choices)
+
+
 def nat_senders(snapshot: Snapshot, gateway_id: str, cidr: Cidr) -> list[Endpoint]:
     """Return a private NAT gateway with each of its addresses in the range; nothing for any other gateway."""
     gateway = snapshot.nat_gateways.get(gateway_id)
