@@ -50,7 +50,7 @@ def canary_sync(session: Session, cluster: str | None, count: int, crypto_user: 
 
     Outside the lab this needs `canary = true` in the context and a crypto user without other keys. PKCS#11 shows a
     cluster as one token, so cloudhsm-cli on a client host is asked whether every HSM has the key; without a client
-    host that is not checked. If a run is interrupted, the next run destroys its keys.
+    host that is not checked, and the exit code is 6. If a run is interrupted, the next run destroys its keys.
     """
     connection = session.connection
     connection.break_glass = break_glass
@@ -73,9 +73,7 @@ def _document(run: CanaryRun, replicas: Sequence[Replica]) -> SyncCanary:
     """Summarize a run, and choose its exit code.
 
     The code is 1 (NO) if a key was `late`, which means that an HSM or token did not get it in time. Otherwise it is 6
-    (PARTIAL) if a key could not be destroyed, or if cloudhsm-cli was `asked` and could not tell whether every HSM has
-    it (`everywhere` is None). If there was no cluster or client host to ask, the sentence says so, but the code stays
-    0.
+    (PARTIAL) if a key could not be destroyed, or if nothing could tell whether every HSM has it (`everywhere` is None).
 
     HSMs that are still being created (`run.joining`) are not tested, so the sentence then speaks only of ACTIVE ones.
     """
@@ -84,10 +82,9 @@ def _document(run: CanaryRun, replicas: Sequence[Replica]) -> SyncCanary:
     unknown_coverages = [
         canary.coverage for canary in run.canaries if canary.coverage and canary.coverage.everywhere is None
     ]
-    is_incomplete = run.left or any(coverage.asked for coverage in unknown_coverages)
     if late_canaries:
         code = ExitCode.NO
-    elif is_incomplete:
+    elif run.left or unknown_coverages:
         code = ExitCode.PARTIAL
     else:
         code = ExitCode.OK

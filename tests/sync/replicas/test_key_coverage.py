@@ -98,11 +98,11 @@ def test_cloudhsm_cli_gets_no_password_that_the_token_has_refused(world: World, 
     assert world.consoles.cluster.attempts == []
 
 
-@pytest.mark.parametrize("command", COMMANDS)
-def test_without_a_client_host_nothing_is_claimed(world: World, tmp_path: Path, command: str) -> None:
+@pytest.mark.parametrize(("command", "code"), [("canary", ExitCode.PARTIAL), ("generate", ExitCode.OK)])
+def test_without_a_client_host_nothing_is_claimed(world: World, tmp_path: Path, command: str, code: int) -> None:
     world.consoles = NoHosts(world.consoles.cluster)
     ran = hsmctl(world, *COMMANDS[command], context=CONTEXT, folder=tmp_path)
-    assert (ran.code, "was not checked" in ran.out, "on every HSM" in ran.out) == (ExitCode.OK, True, False)
+    assert (ran.code, "was not checked" in ran.out, "on every HSM" in ran.out) == (code, True, False)
 
 
 def test_public_keys_of_other_users_do_not_stop_a_canary(world: World, tmp_path: Path) -> None:
