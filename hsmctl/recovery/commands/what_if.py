@@ -100,9 +100,9 @@ def _simulate_losses(
 
     Args:
         via: The evidence about keys: `control` for AWS's key counts alone, `login` to require a listing by the crypto
-            users too, or None for the best that is available.
+            users too and ask for their passwords as `sync check` does, or None for the best that is available.
     """
-    with asking(Asking.CHECK):
+    with asking(Asking.CHECK | Asking.KEYS if via == "login" else Asking.CHECK):
         facts = session.connection.use(WhatIfs).facts(cluster, seconds, via=via)
     return tuple(simulate_loss(facts, loss) for loss in assumed_losses)
 

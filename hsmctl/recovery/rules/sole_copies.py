@@ -102,12 +102,9 @@ def _judge_without_differences(
     if scope and (evidence.connected or 0) >= hsm_count:
         return _judge_listed_keys(scope, are_others_counted=counted_hsms == hsm_count, needs_list=needs_list)
     failure = evidence.failures.get(EvidenceLevel.HOST) or evidence.failures.get(EvidenceLevel.LOGIN)
-    if failure and needs_list and not evidence.needs_no_login:
-        return RecoveryFinding(TOPIC, UNKNOWN, f"not read: {failure}", _SYNC_CHECK_COMMAND)
-    if needs_list and not evidence.needs_no_login:
-        return RecoveryFinding(
-            TOPIC, UNKNOWN, "not checked: the keys were not listed on every HSM", _SYNC_CHECK_COMMAND
-        )
+    if needs_list and not (evidence.needs_no_login or evidence.has_no_owner):
+        says = f"not read: {failure}" if failure else "not checked: the keys were not listed on every HSM"
+        return RecoveryFinding(TOPIC, UNKNOWN, says, _SYNC_CHECK_COMMAND)
     if counted_hsms == hsm_count:
         says = "every HSM holds the same number of keys (only counts were compared)"
         if failure:

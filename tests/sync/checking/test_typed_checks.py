@@ -29,6 +29,14 @@ def test_a_plain_check_asks_neither_a_user_without_a_password_nor_other_owners(l
         assert keyboard.asked == []
 
 
+def test_a_simulation_can_list_the_keys_with_typed_passwords():
+    with without_passwords(passwords=dict.fromkeys((PAY, "cu_batch"), PROMPT)) as keyboard:
+        assert keyboard.run("cluster what-if orders").code == ExitCode.PARTIAL
+        assert keyboard.asked == []
+        assert keyboard.run("cluster what-if orders --via login").code == ExitCode.OK
+        assert keyboard.asked == [OPS, PAY, "cu_batch"]
+
+
 @pytest.mark.parametrize("via", ["login", "each-hsm"])
 def test_asking_for_keys_asks_the_user_and_the_owners_with_prompt(via):
     passwords = dict.fromkeys(("admin", PAY, "cu_batch"), PROMPT)

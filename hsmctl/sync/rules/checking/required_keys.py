@@ -199,8 +199,7 @@ def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageRep
     evidence = report.evidence
     if required.is_only_counted or evidence.needs_no_login or report.postponed_by:
         return report
-    has_no_owner = evidence.users is not None and not any(user.may_own_keys for user in evidence.users)
-    if has_no_owner or settled_exit(report) is not ExitCode.OK:
+    if evidence.has_no_owner or settled_exit(report) is not ExitCode.OK:
         return report
     if gap := listing_gap(required_scope(evidence), required):
         return replace(report, findings=(gap, *report.findings), verdict=SyncVerdict.INCOMPLETE)

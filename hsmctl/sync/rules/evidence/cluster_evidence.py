@@ -485,6 +485,11 @@ class ClusterEvidence:
         return bool(self.unlisted) and all(other.accepted for other in self.unlisted)
 
     @property
+    def has_no_owner(self) -> bool:
+        """Whether the users were listed, and none of them can own keys."""
+        return self.users is not None and not any(user.may_own_keys for user in self.users)
+
+    @property
     def are_counts_enough(self) -> bool:
         """Whether no login is needed, and AWS has key counts that can be compared instead.
 
