@@ -6,27 +6,36 @@ A new check is tried without a change here. If it may pass although it is blind 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+import shutil
+from collections.abc import Callable, Iterable, Mapping
+from functools import cache
 from pathlib import Path
 from tempfile import mkdtemp
 
 import pytest
 from support.changes.failing_reads import Failure, Requests
-from support.command_run import Ran
+from support.command_run import SCRATCH, Ran
 from support.healthy.checks import IN_THE_TREE, state_intent
 from support.healthy.shaped_world import ShapedWorld
 from support.healthy.shapes import SHAPES, Shape
+from support.integration.service_world import MemoryServiceHost, ServiceWorld
 from support.net.probing_host import ProbingHost
+from support.recovery.drill_world import DrillWorld
+from support.world import CLUSTER
 
 from hsmctl.aws.key_store_listing import AwsKeyStores
 from hsmctl.base.errors import Denied, ExitCode, UsageError
+from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND
 from hsmctl.host.rules.probe import ProbeAnswer
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.posture.rules.judge import EVERY_RULE
+from hsmctl.recovery.manifests import Manifests
+from hsmctl.token.rules.key import Key
 
 pytestmark = pytest.mark.extended
 
-OF_AWS = {"backup check", "cluster capacity", "cluster init status", "net exposure"}
-"""They are only about what AWS reports."""
+OF_AWS = {"backup check", "cluster capacity", "cluster init status", "net exposure", "recovery report"}
+"""They are only about what AWS reports, and what earlier commands have recorded."""
 OF_PATHS = {"net explain", "net links", "net probe"}
 SAYS_IT_COUNTS = {"status"}
 """It never lists keys or asks a host, and says so."""
@@ -34,9 +43,12 @@ NEEDS_NO_KEYS = {*OF_AWS, *OF_PATHS, *SAYS_IT_COUNTS, "client check"}
 MAY_PASS = {
     "no password": NEEDS_NO_KEYS,
     "no host": {*OF_AWS, *SAYS_IT_COUNTS},
-    "a user without keys": {*NEEDS_NO_KEYS, "posture diff"},
+    "a user without keys": {*NEEDS_NO_KEYS, "posture diff", "sync canary"},
 }
-NOT_RUN = {"posture verify": "it reads only files; tests/posture/test_report.py gives it an unknown key"}
+NOT_RUN = {
+    "posture verify": "it reads only files; tests/posture/test_report.py gives it an unknown key",
+    "integration check": "it needs a server and a real token, which the last test of this file gives it",
+}
 CHECKS = [check for check in IN_THE_TREE if check not in NOT_RUN]
 
 
@@ -91,6 +103,32 @@ class OnlyProbes(ProbingHost):
         raise Denied(name, "the login was refused")
 
 
+class ReportedToken(list[Key]):
+    """The keys of a token that begins empty. cloudhsm-cli reports each new one on every HSM."""
+
+    def __init__(self, world: ShapedWorld) -> None:
+        super().__init__()
+        self._contents = world.contents
+
+    def extend(self, keys: Iterable[Key]) -> None:
+        (key,) = keys
+        self.append(key)
+        object_class, key_id, label = key.identity
+        attributes = {"class": object_class, "id": f"0x{key_id.hex()}"}
+        self._contents.keys += (
+            ReportedKey(reference="0x99", label=label.decode(), coverage="full", attributes=attributes),
+        )
+
+
+@cache
+def passed_restore_test() -> tuple[Path, list[Mapping[str, object]]]:
+    """Return the folder of the manifests, and the journal's records, after the cluster's backup has passed a test."""
+    world = DrillWorld(Path(mkdtemp(dir=SCRATCH.parent)))
+    assert world.sign().code == world.drill().code == ExitCode.OK
+    records = [record for record in world.journal.written if record["kind"] == DRILL_RECORD_KIND]
+    return world.hsmctl(folder=world.folder).use(Manifests).folder, records
+
+
 class BlindWorld(ShapedWorld):
     """Nobody types a password here, and the token counts the keys of all users."""
 
@@ -113,11 +151,22 @@ class BlindWorld(ShapedWorld):
         connection.key_stores = connection.outside.pop(AwsKeyStores)
 
     def check(self, check: str, *options: str) -> Ran:
-        if check == "posture diff":
-            self.run("posture", "snapshot", "--baseline")
+        self._prepare(check)
         ran = self.run(*check.split(), *options)
         assert "bug in hsmctl" not in ran.err, ran.err
         return ran
+
+    def _prepare(self, check: str) -> None:
+        """Give a check what it needs to pass if it can see."""
+        if check == "posture diff":
+            self.run("posture", "snapshot", "--baseline")
+        elif check == "sync canary":
+            self.run("config", "set", "canary", "true")
+            self.tokens.held[CLUSTER] = ReportedToken(self)
+        elif check == "recovery report":
+            manifests, records = passed_restore_test()
+            shutil.copytree(manifests, self.hsmctl(self.context, folder=self.folder / "state").use(Manifests).folder)
+            self.journal.written += records
 
     def rules(self, outcome: str) -> set[str]:
         rows = self.check("posture check", "-o", "json").document["data"]["rules"]
@@ -144,12 +193,12 @@ def test_only_a_check_that_is_about_something_else_passes(blindness: str, tmp_pa
     assert passing == MAY_PASS[blindness]
 
 
-@pytest.mark.parametrize("check", CHECKS)
+@pytest.mark.parametrize("check", [check for check in CHECKS if check != "posture check"])  # see its rules below
 def test_no_check_passes_while_a_read_that_it_needs_is_denied(check: str, tmp_path: Path) -> None:
     assert BlindWorld(SHAPES["plain"], tmp_path, lambda _: True).check(check).code != ExitCode.OK
     world = BlindWorld(SHAPES["plain"], tmp_path)
-    if world.check(check).code != ExitCode.OK:
-        return
+    seeing = world.check(check)
+    assert seeing.code == ExitCode.OK, seeing.out + seeing.err
     worlds = {kind: BlindWorld(SHAPES["plain"], tmp_path, kind.__eq__) for kind in world.denials.kinds}
     passing = {kind for kind, blind in worlds.items() if blind.check(check).code == ExitCode.OK}
     assert passing == NEEDLESS_READS.get(check, set())
@@ -203,5 +252,43 @@ def test_a_simulation_passes_with_counts_if_the_operator_asks_for_no_more(tmp_pa
     assert world.check("cluster what-if").code == ExitCode.OK
 
 
+def test_a_simulation_passes_for_a_cluster_without_crypto_users(tmp_path: Path) -> None:
+    assert BlindWorld(Shape(has_own_user=False, has_keys=False), tmp_path).check("cluster what-if").code == ExitCode.OK
+
+
 def test_the_users_are_exported_as_csv(tmp_path: Path) -> None:
     assert "crypto_user,crypto-user,false,,,full," in BlindWorld(Shape(), tmp_path).run("user", "list", "-o", "csv").out
+
+
+class NoServiceHost(MemoryServiceHost):
+    def names(self) -> tuple[str, ...]:
+        return ()
+
+
+class BlindServiceWorld(ServiceWorld):
+    denials = Denials(lambda _: False)
+
+    def hsmctl(self, context=None, **named):
+        connection = super().hsmctl(context, **named)
+        self.denials.watch(connection)
+        return connection
+
+    def passes(self, denies: Callable[[str], bool] = lambda _: False) -> bool:
+        self.denials = Denials(denies)
+        ran = self.run("integration", "check")
+        assert "bug in hsmctl" not in ran.err, ran.err
+        return ran.code == ExitCode.OK
+
+
+def test_an_integration_passes_only_if_its_host_and_its_key_were_seen(tmp_path: Path) -> None:
+    world = BlindServiceWorld(tmp_path)
+    with world.real.stack:
+        assert not world.passes(), "there is no integration"
+        world.do("integration apply web --server-name a.test --generate ec --self-signed --product nginx")
+        assert world.passes()
+        assert {kind for kind in world.denials.kinds if world.passes(kind.__eq__)} == set()
+        host, world.host = world.host, NoServiceHost()
+        assert not world.passes()
+        world.host = host
+        (tmp_path / "pin").unlink()
+        assert not world.passes()
