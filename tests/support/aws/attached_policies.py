@@ -58,7 +58,7 @@ class AttachedPolicies:
         service = model.service_model.service_name
         action = f"{_PREFIXES.get(service, service)}:{model.name}"
         action = _OTHER_ACTIONS.get(action, action)
-        name = params.get("SecretId") or params.get("Name", "")
+        name = params.get("SecretId") or params.get("ResourceId") or params.get("Name", "")
         resource = ""
         start = f"arn:aws:{service}:{context['client_region']}:{self._account}"
         if service == "secretsmanager":
