@@ -177,11 +177,11 @@ def test_if_no_host_answers_each_is_named_with_its_cause(world, line, kind):
 
 def test_damaged_configurations_on_all_hosts_are_each_named(world):
     world.consoles.cluster.down = {
-        host: DamagedConfiguration.in_file(f"{host}.cfg", "cut") for host in ("app1", "app2")
+        host: DamagedConfiguration.in_file(f"{host}: cli.cfg", "cut") for host in ("app1", "app2")
     }
     ran = run(world, "user list")
     assert ran.code == ExitCode.CONFLICT
-    assert "app1: app1.cfg: cut; app2: app2.cfg: cut" in " ".join(ran.err.split())
+    assert f"{CLUSTER}: app1: cli.cfg: cut; app2: cli.cfg: cut" in " ".join(ran.err.split())
 
 
 def test_a_refused_ssh_login_is_not_repeated_for_each_session(world):

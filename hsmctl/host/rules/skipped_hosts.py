@@ -51,7 +51,7 @@ def naming_every_host(cluster_id: str, errors: Mapping[str, HsmctlError], leadin
     """Return an error of the kind and with the hint of `leading`, which names each host with its own cause."""
     if len(errors) == 1:
         return leading
-    reasons = "; ".join(f"{host}: {error}" for host, error in errors.items())
+    reasons = "; ".join(f"{host}: " + str(error).removeprefix(f"{host}: ") for host, error in errors.items())
     return type(leading)(f"no client host can be used for {cluster_id}", reasons, leading.hint)
 
 
