@@ -213,7 +213,7 @@ class KeyPlanner:
                 if finding.level is FindingLevel.WARN:
                     breaks = [fault for fault in breaks if fault.kind is not BreakKind.ROOT]  # it says the same
                     if not (renewal and renewal.missing_only_issuer):  # the refusal says it
-                        yield f"{finding.says} (" + finding.fix + ")"
+                        yield f"{finding.says}; " + finding.fix
             yield from (f"for {key.label}, {fault.says}" for fault in breaks)
             if integration.library is HsmLibrary.SUNPKCS11 and source.chosen:
                 yield from self._namesake_warnings(integration, key)

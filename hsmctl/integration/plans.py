@@ -230,9 +230,7 @@ class IntegrationPlans(Service):
         foreign_paths = foreign_files(integration, parts_of(integration), change.before, host_files)
         findings = EnvironmentChecks(self.connection, host, integration).findings_with_access()
         findings += [finding for finding in limit_findings(service) if finding.fix and integration.cluster_id]
-        warnings = [
-            f"{finding.says} (" + finding.fix + ")" for finding in findings if finding.level is FindingLevel.WARN
-        ]
+        warnings = [f"{finding.says}; " + finding.fix for finding in findings if finding.level is FindingLevel.WARN]
         kept_issuers = key_planner.kept_issuers(integration)
         plan = self._build_plan(
             f"{'update' if change.before else 'set up'} {integration}: "

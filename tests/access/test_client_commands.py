@@ -39,7 +39,7 @@ def test_hosts_that_are_set_up_for_the_cluster() -> None:
         [
             f"✓ 2 clients configured for {CLUSTER}",
             "Key operations are possible on app1, app2",
-            f"no sync check in the last 24 h (run hsmctl sync check {CLUSTER})",
+            f"no sync check in the last 24 h; run hsmctl sync check {CLUSTER}",
         ],
     )
     wide = hsmctl(world(), "client", "check", "app1", "-o", "wide").out

@@ -20,7 +20,7 @@ def test_a_healthy_cluster() -> None:
         "✓  crypto_user  crypto-user               no      full",
         "Read from app1, which is connected to 3 of 3 ACTIVE HSMs",
         "Skipped keys, quorum values and trust anchors",
-        f"no sync check in the last 24 h (run hsmctl sync check {CLUSTER})",
+        f"no sync check in the last 24 h; run hsmctl sync check {CLUSTER}",
     ]
 
 

@@ -1,5 +1,6 @@
 """`status --all` has the problems of a sync check and of every client host, each once."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -140,5 +141,5 @@ def test_the_answer_leads_to_the_comparison_of_a_key_store_with_its_cluster(tmp_
     world = world_after(tmp_path)
     world.estate.stores = (STORE, replace(STORE, store_id="cks-2", cluster_id="cluster-another0000"))
     answer = world.run("status", "--all", "-o", output).out
-    assert "hsmctl kms key list cks-1 --compare" in answer
+    assert re.search(r'(?m)hsmctl kms key list cks-1 --compare[\w -]*("|\||$)', answer)
     assert "cks-2" not in answer

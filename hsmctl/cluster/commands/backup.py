@@ -341,7 +341,7 @@ def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
         if backup_age.parking and backup_age.parking.risk:
             warnings.append(backup_age.parking.warning)
         if drill := backup_age.failed_drill:
-            warnings.append(f"{drill} (" + next_drill(drill, backup_age.newest, connection.account.region) + ")")
+            warnings.append(f"{drill}; next: " + next_drill(drill, backup_age.newest, connection.account.region))
     rows = tuple(map(freshness_row, backup_ages))
     view = CHECK
     if not rows:

@@ -127,7 +127,7 @@ class OtherSites:
     def warnings(self) -> Iterator[str]:
         """Warn of a conflict that exists already, and of names that the port's default site has answered so far."""
         if conflict := next(self._conflicts(), None):
-            yield f"{conflict.says} (" + conflict.fix + ")"
+            yield f"{conflict.says}; " + conflict.fix
         new_names = self._new_names
         default = self._default_site
         if not new_names or default is None or default.rejects:

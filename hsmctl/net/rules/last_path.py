@@ -194,7 +194,7 @@ def _failure(base: Precondition, cluster_id: str, ways: Mapping[str, PathToHsm])
     names = list_names([name for name, other_way in ways.items() if other_way.verdict is way.verdict])
     explain = Command("net explain", cluster=cluster_id, options={"--client": client})
     probe = Command("net probe", cluster=cluster_id, options={"--client": client})
-    fix = "open the path to another HSM first (" + explain + ", " + probe + "), or " + waive(base.waiver)
+    fix = "open the path to another HSM first: " + explain + ", then " + probe + ", or " + waive(base.waiver)
     return names, replace(base, unknown=way.verdict is NetVerdict.UNKNOWN, why=way.why, fix=fix)
 
 

@@ -107,7 +107,7 @@ def _run_and_show_result(session: Session, plan: Plan, events: Iterator[Event]) 
     warnings: tuple[str, ...] = ()
     if failed := session.connection.use(Drills).remaining_failure(result):
         report = Command("recovery report", cluster=result.cluster_id)
-        warnings = (f"this test does not end an earlier failure: {failed} (" + report + ")",)
+        warnings = (f"this test does not end an earlier failure: {failed}; see " + report,)
     return session.show(DRILL, result, region=plan.region, code=result.verdict.exit_code, warnings=warnings)
 
 

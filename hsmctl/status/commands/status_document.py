@@ -251,7 +251,7 @@ def _backing_keys_note(statuses: Sequence[tuple[RegionReader, ClusterStatus]]) -
     ]
     if not comparisons:
         return ""
-    return "Did not check that each KMS key has its backing key (run " + join_text("; ", comparisons) + ")"
+    return "Did not check that each KMS key has its backing key; run " + join_text("; ", comparisons)
 
 
 def _evidence_of(statuses: Sequence[ClusterStatus]) -> Iterator[ClusterEvidence]:

@@ -78,7 +78,8 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
         sign = Mark.UNREADABLE
     listed = [row for row in _all_findings(shown) if page.wide or _is_noteworthy(row.finding)]
     if shown.severity == StatusSeverity.OK and shown.clusters and not listed:
-        yield f"{sign.glyph} " + join_text(". ", (shown.says, shown.not_asked or "")) + "."
+        line = f"{sign.glyph} " + join_text(". ", (shown.says, shown.not_asked or ""))
+        yield line if isinstance(parts_of(line)[-1], Command) else line + "."  # a pasted command takes no period
         return
     yield f"{sign.glyph} {shown.says}"
     if len(shown.clusters) > 1 or (shown.clusters and page.wide):

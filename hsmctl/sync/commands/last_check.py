@@ -43,7 +43,7 @@ def other_findings(
         memory = recall(session.connection.history, cluster.cluster_id, now)
     except (Unreachable, Conflict) as error:
         return f"last sync check unknown: {error}"
-    last_check = "no sync check in the last 24 h (run " + Command("sync check", cluster=cluster.cluster_id) + ")"
+    last_check = "no sync check in the last 24 h; run " + Command("sync check", cluster=cluster.cluster_id)
     if check := memory.last_check(now):
         last_check = f"last sync check {age(now, check.at)} ago"
         if check.passed:
@@ -56,4 +56,5 @@ def other_findings(
             finding = current_finding(problem, cluster)
             says = finding.sentence if finding else problem.finding.says
             unresolved[says] = f"unresolved, last seen {age(now, problem.found_in.at)} ago: {says}"
-    return join_text("; ", [last_check, *list(unresolved.values())[:_MOST_NAMED]])
+    named = list(unresolved.values())[:_MOST_NAMED]
+    return join_text("; ", [last_check, *named] if check else [*named, last_check])  # a command ends its line

@@ -237,7 +237,7 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
         if listing:
             yield listing
         elif risks.obstacle:
-            yield "let hsmctl read each HSM (" + risks.obstacle + ")"
+            yield "let hsmctl read each HSM: " + risks.obstacle
         yield "keep the HSM, and " + support
         return
     if all(copy.is_unproven for copy in risks.copies):
@@ -260,7 +260,7 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
         if risks.password_command:
             yield f"let hsmctl list the keys of {list_names(risks.owners_to_list)}: " + risks.password_command
         if risks.obstacle:
-            yield "let hsmctl read each HSM (" + risks.obstacle + ")"
+            yield "let hsmctl read each HSM: " + risks.obstacle
         yield support
     if all(copy.is_out_of_reach for copy in risks.copies):
         yield waive(LAST_COPY_WAIVER) + " if you know of the deletion or accept the loss"
