@@ -15,7 +15,7 @@ from support.prompt_shell import words_at_prompt
 CHECKS = ("status", "sync check orders", "status")
 _LABEL = re.compile(r"(?i)^\s*(?:next|hint|fix)(?:: +|  +)(.+)$")
 _COMMAND = re.compile(r"(?:\n|: )((?:hsmctl|aws) [a-z].*)$")
-_WHO = re.compile(r"(?i)\b(ask|contact) (AWS Support|the [\w' ]*(owner|administrator))")
+_WHO = re.compile(r"(?i)\b(ask|contact) (AWS Support|(the|your) [\w' ]*(owner|administrator))")
 _LATER = re.compile(r"(?i)\bwait\b|again at |\bin \d+ min")
 _UNFINISHED = re.compile(r"not finished; to continue: .*")
 _OTHER_ZONE = re.compile(r"; or use another AZ: .*")
