@@ -15,7 +15,7 @@ from textual.worker import Worker
 
 from hsmctl.aws.mfa_codes import SignInNotAsked
 from hsmctl.base.command import Command
-from hsmctl.base.errors import HsmctlError, TimedOut
+from hsmctl.base.errors import HsmctlError, NothingTyped, TimedOut
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.progress import Activity, record_activity
@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     from hsmctl.screens.frame.data_screen import DataScreen
 
 Data = TypeVar("Data")
+_WIDTH_BEFORE_LAYOUT = 64
+"""The width of an error that arrives before its table has a size."""
 _PROGRESS_INTERVAL = 0.5
 """Seconds between two updates of the progress that the banner shows."""
 
@@ -102,7 +104,7 @@ class OwnData(Generic[Data]):
     @property
     def awaits_password(self) -> bool:
         """Whether nothing was read, because a password or a sign-in must be typed."""
-        return self.value is None and isinstance(self.error, NotAsked | SignInNotAsked)
+        return self.value is None and isinstance(self.error, NotAsked | SignInNotAsked | NothingTyped)
 
     def forget(self) -> None:
         """Drop the last result."""
@@ -147,7 +149,7 @@ class OwnData(Generic[Data]):
     def _error_lines(self, error: HsmctlError) -> list[Spans]:
         """Return the text that an empty table shows for an error."""
         screen = self._screen
-        width = screen.table.size.width
+        width = screen.table.size.width or _WIDTH_BEFORE_LAYOUT
         if (fix := missing_host_fix(screen)) and fix == screen.selected_fix:
             return [*note_lines(sign(Mark.UNREADABLE), str(error), width - 1), (), (SPACE, *keycap("f", fix.title))]
         if self.awaits_password:

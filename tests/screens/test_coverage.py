@@ -138,8 +138,11 @@ async def test_the_lab_is_checked_as_a_real_cluster_until_its_own_way_is_asked_f
         await stage.press("7")
         await stage.enter("check --via lab-node")
         await stage.sees("Key matrix", "which only the lab allows", "No differences found in 5 keys on 3 HSMs")
+        await stage.sees("m Read again")
         await stage.press("c")
-        await stage.sees("Key matrix")
+        await stage.sees("─ Compared", "m Key matrix")
+        await stage.press("m")
+        await stage.sees("─ Key matrix")
         await stage.enter("check --via login")
         await stage.sees("Per HSM")
 

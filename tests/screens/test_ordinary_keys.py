@@ -52,6 +52,8 @@ async def test_a_declined_password_is_no_problem(tmp_path):
         await stage.sees("INCOMPLETE", "The keys of crypto_user were not listed")
         assert not stage.app.sessions.problems
         assert "no problems" not in stage.text
+        await stage.press("3", "enter")
+        await stage.sees("Press enter to log in and read the keys", "Password of crypto_user", "Type it")
 
 
 async def test_the_first_tab_keeps_a_whole_file_name(tmp_path, monkeypatch):
@@ -99,6 +101,20 @@ async def test_a_running_check_shows_on_every_screen_and_what_it_finds_in_every_
         assert session.fleet.facts(cluster).unhealthy_ids == [SICK]
         await stage.sees(f"× {SICK}", "replacing it is advised")
         assert "should replace it" not in stage.text
+        for noun in ("attention", "hsm"):
+            stage.app.go(noun, cluster, SICK if noun == "hsm" else "")
+            await stage.shows(noun)
+            await stage.sees("replacing it is advised")
+            assert "should replace it" not in stage.text
+
+
+async def test_a_failure_that_is_inferred_keeps_its_evidence(tmp_path):
+    world = healthy()
+    allow_new_hsms(world)
+    FAULTS["node-mute"](world)
+    async with staged(world.hsmctl(world.context, folder=tmp_path), every=NEVER) as stage:
+        await stage.press("c", "1")
+        await stage.sees(f"{SICK} has failed", "its metrics have stopped", f"Replace {SICK}")
 
 
 @pytest.mark.parametrize(
@@ -173,6 +189,14 @@ def test_the_key_of_a_later_check_says_that_it_checks_now():
     wait = checklist_of_steps((NextStep(StepAction.WAIT, "Check again at 19:30 UTC", "", check, due=True),))
     assert fix_title(due_fix(wait)) == "Check now"
     assert "Check now" in str(repair_lines(wait, Size(80, 0)))
+
+
+async def test_the_key_for_a_host_that_the_group_does_not_allow_says_that_it_allows():
+    world = healthy()
+    FAULTS["net-group"](world)
+    async with opened(world, world.context) as stage:
+        await stage.press("5")
+        await stage.sees("hsmctl client add app1", "f Allow the host")
 
 
 def test_whose_advice_a_repair_is_stands_in_the_details():

@@ -134,6 +134,11 @@ async def visit_wizard(tour, size, folder):
         await stage.press("8")
         await stage.settle()
         await tour.look_at_rows(stage, "events")
+    clients = tuple(replace(healthy().context.clients[0], name=name) for name in ("app1", "app2"))
+    async with staged(EmptyRegion(folder).hsmctl(context=replace(CONTEXT, clients=clients)), size) as stage:
+        stage.app.session.arming.arm()
+        await stage.press("I")
+        await tour.look_at_window(stage, "new cluster with a choice of hosts", "ctrl+j")
     typing_context = replace(CONTEXT, passwords={})
     async with staged(EmptyRegion(folder).hsmctl(context=typing_context, folder=folder / "new"), size) as stage:
         stage.app.session.arming.arm()

@@ -104,7 +104,7 @@ def _assert_one_calm_list(screens):
         header, _, _, _, verdict, *_ = lines = screen.splitlines()
         assert not re.search(r"\d\d? problems|\? 1 problem", header), screen
         assert "UNKNOWN" not in verdict, screen
-        assert "Key matrix" not in screen, screen
+        assert "─ Key matrix" not in screen, screen
         rows = [row.groups() for line in lines if (row := _ROW.search(line))]
         if "Repair of db-kek-000" in screen and "^x Stop change" in screen and rows and not _WINDOW.search(screen):
             lists.append(rows)

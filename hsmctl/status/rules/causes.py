@@ -17,6 +17,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.aws.cluster import ClusterState
+from hsmctl.base.evidence import Grade
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import list_names
 from hsmctl.host.rules.mtls import ANCHOR_EXPIRED, CERTIFICATE_EXPIRED
@@ -201,8 +202,10 @@ def _apply_repair_progress(problem: Problem, now: datetime, *, is_checking: bool
     if (
         repair
         and problem.cause is Cause.UNHEALTHY
+        and problem.grade is not Grade.INFERRED  # its sentence has the evidence, and expects nothing of AWS
         and repair.due.action is StepAction.REPLACE
         and not repair.is_running
     ):
-        return replace(problem, summary=f"{problem.about} is unhealthy; replacing it is advised")
+        advice = f"{problem.about} is unhealthy; replacing it is advised"
+        return replace(problem, says=advice, summary=advice)
     return problem

@@ -247,7 +247,7 @@ class NetScreen(ClusterBaseScreen):
             return Fix(command="\n".join(finding.fix for finding in findings))
         if pair and pair.primary:
             _, command = self._reachability.admission(pair)
-            return Fix.from_hint(command or pair.primary.fix)
+            return Fix(command=command, title="Allow the host") if command else Fix.from_hint(pair.primary.fix)
         problem = self._reachability.hsm_problems.get(pair.hsm) if pair else None
         problem = problem or self.problem
         if problem and problem.cause is not Cause.PATH:

@@ -224,7 +224,8 @@ class SyncScreen(ClusterOrTokenScreen):
     def current_commands(self) -> tuple[UiCommand, ...]:
         """Return the commands for the footer."""
         fold_label = "fold keys" if self._unfolded else "all keys"
-        commands = (CHECK, _MATRIX, EVIDENCE, ALL_KEYS._replace(label=fold_label), FILTER, _PAST_CHECKS, COMPARE)
+        matrix = _MATRIX._replace(label="read again") if self.check.replicas else _MATRIX
+        commands = (CHECK, matrix, EVIDENCE, ALL_KEYS._replace(label=fold_label), FILTER, _PAST_CHECKS, COMPARE)
         if self.selected_fix.command:
             return FIX, OPEN, *commands
         return commands

@@ -30,7 +30,8 @@ def cut_beside_empty_rows(stage) -> list[str]:
             cuts.append((screen.get_widget_at(match.start() + 1, y)[0], rows[y]))  # noqa: PERF401
     cuts += [(pane, f"the last lines of {pane}") for pane in screen._compositor.visible_widgets if _hides_lines(pane)]
     has_room = _has_empty_rows(stage, rows)
-    return [text for widget, text in cuts if not _may_be_cut(widget) and (has_room or _panel_has_room(widget, rows))]
+    texts = [text for widget, text in cuts if not _may_be_cut(widget) and (has_room or _panel_has_room(widget, rows))]
+    return texts + [field.placeholder for field in screen.query(Input) if 0 < field.size.width < len(field.placeholder)]
 
 
 def _panel_has_room(widget, rows: list[str]) -> bool:
