@@ -79,7 +79,8 @@ def installed_with_lab(sdist: Path) -> Path:
     for words in ("init", "add .", "-c user.name=test -c user.email=test@example.com commit -m source"):
         subprocess.run(["git", *words.split()], cwd=repository, env=variables, check=True, capture_output=True)
     page = (ROOT / "hsmctl" / "manual" / "installation.md").read_text()
-    (requirement,) = set(re.findall(r"install '(.*URL)'", page))
+    without_lab, requirement = sorted(set(re.findall(r"install '(.*URL)'", page)))
+    assert without_lab == requirement.replace("[lab]", "")
     (example_url,) = re.findall(r"`(file:.*?)`", page)
     url = example_url.replace("/path/to/checkout", str(repository))
     return install(requirement.replace("URL", url), sdist.with_name("with-lab"))
