@@ -197,6 +197,7 @@ def test_every_verb_that_changes_something_has_a_scene_in_which_it_succeeds():
     assert [verb for verb, _ in CHANGES if command_of(verb).callback not in tried] == []
 
 
+@pytest.mark.time_limit(1200)  # one test runs all these scenes
 def test_a_refused_change_stays_refused_while_a_kind_of_read_fails(all_trials):
     """Each kind of read is tried in the first scene that has it, for each reason of a refusal."""
     scenes = [scene for scene in SCENES if scene.refusal]
@@ -204,6 +205,7 @@ def test_a_refused_change_stays_refused_while_a_kind_of_read_fails(all_trials):
     assert not found, "\n\n".join(found)
 
 
+@pytest.mark.time_limit(1200)  # one test runs all these scenes
 def test_each_function_that_reads_fails_once(all_trials):
     scenes = [scene for scene in SCENES if not scene.refusal]
     found = first_faults(map(all_trials, scenes), Failure.LOST, reading_function)
