@@ -33,7 +33,7 @@ from hsmctl.integration.key_steps import ServiceCertificateInputs, ServiceKeyInp
 from hsmctl.integration.rules.steps import IntegrationAction, IntegrationInputs
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, spec_of_inputs
 from hsmctl.kms.rules.actions import KmsAction
-from hsmctl.kms.stores import NewStoreInputs
+from hsmctl.kms.stores import CreateStore
 from hsmctl.recovery.rules.drill_steps import DrillAction
 from hsmctl.status.rules.drill_leftovers import drill_of
 from hsmctl.status.rules.unfinished import hsm_cost
@@ -295,7 +295,7 @@ class _Leftovers:
         return LeftBehind(kind="backup", says=f"a {says}", check=self._command("backup list", region=region))
 
     def _key_store(self, record: StepRecord) -> LeftBehind:
-        name = NewStoreInputs.of(record.step.inputs).name
+        name = CreateStore.of(record.step.inputs).name
         remove = self._command("kms store delete", record.found.get("key_store_id", name))
         return LeftBehind(kind="key-store", says=f"KMS key store {name}", remove=remove)
 
@@ -419,7 +419,7 @@ def _generic_change(record: StepRecord) -> LeftBehind:
 
 
 _CREATIONS = (ClusterAction.CREATE_CLUSTER, ClusterAction.CREATE_HSM, KmsAction.CREATE_STORE, KmsAction.CREATE_KMS_KEY)
-"""The actions for which the check whether the step has happened (the runner's `look`) only reads from AWS."""
+"""The actions for which the check whether the step has happened (their `look`) only reads from AWS."""
 
 Copies = Callable[[str, str], Sequence[Backup]]
 """A function that lists the copies of a backup, given the backup's id and the target region."""
@@ -455,10 +455,7 @@ def _find_created(
     playbook: Callable[[], Playbook], record: StepRecord, earlier_results: StepResults
 ) -> StepResults | None:
     """Return the results of a creating step if AWS shows that it has happened; otherwise None."""
-    find_results = playbook().runners[record.step.action].look
-    if find_results:
-        return find_results(record.step, earlier_results)
-    return None
+    return playbook().results_if_done(record.step, earlier_results)
 
 
 def _find_backup_copy(copies: Copies, record: StepRecord, earlier_results: StepResults) -> StepResults | None:

@@ -132,10 +132,7 @@ class PlanSecrets:
         """
         operation = self.playbook.upgrade_steps(self._operation)
         for record in operation.left:
-            runner = self.playbook.runners.get(record.step.action)
-            if runner is None:
-                continue
-            for secret in runner.secrets(record.step, operation):
+            for secret in self.playbook.secrets(record.step, operation):
                 if record.changed:  # the step may have changed this password, and a login would count as a failure
                     yield replace(secret, test=lambda: None)
                 else:

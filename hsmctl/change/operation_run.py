@@ -5,7 +5,7 @@
 `OperationChecks` says which checks are due before a step. The step is written to the journal before it starts.
 
 A finished step is never repeated. A step that was started but has no result is *uncertain*. For example, CreateHsm was
-sent and the connection broke: on resuming, the runner's `look` first searches for the new HSM, so that no second one is
+sent and the connection broke: on resuming, the action's `look` first searches for the new HSM, so that no second one is
 bought. The step stays uncertain until it is done, because a retry that is refused proves nothing about the earlier
 attempt.
 """
@@ -18,7 +18,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from functools import partial
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from hsmctl.aws.account import Account
 from hsmctl.aws.cluster import next_command
@@ -27,7 +27,8 @@ from hsmctl.base.clock import Clock, raise_if_stopped
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
 from hsmctl.base.polling import DuringOutage, outlast_outage
-from hsmctl.change.playbook import Playbook, Runner
+from hsmctl.change.action import Action, CannotTell
+from hsmctl.change.playbook import Playbook
 from hsmctl.change.rules.event import (
     ENDED_EARLY,
     ENDING_FIX,
@@ -122,7 +123,7 @@ class OperationRun:
     def _run_step(self, record: StepRecord, results: StepResults) -> Generator[Event, None, StepResults]:
         """Run one step unless it has already happened, and return its results.
 
-        For a runner with `fresh_checks`, one slow check can make the earlier ones too old. Those are then repeated, in
+        For an action with `fresh_checks`, one slow check can make the earlier ones too old. Those are then repeated, in
         at most `_MOST_CHECKS` rounds.
 
         Args:
@@ -130,8 +131,8 @@ class OperationRun:
                 something.
         """
         raise_if_stopped()
-        runner = _find_runner(self.playbook, record.step)
-        step_results = yield from self._earlier_results(record, runner, results)
+        action = self.playbook.action(record.step)
+        step_results = yield from self._earlier_results(record, action, results)
         if step_results is not None:
             yield StepStarted(record.number, record.step)
         else:
@@ -141,9 +142,9 @@ class OperationRun:
             check_times: dict[int, datetime] = {}
             for _ in range(_MOST_CHECKS):
                 began = self.clock.now()
-                before = yield from self._prepare(record, runner, results, check_times)
+                before = yield from self._prepare(record, action, results, check_times)
                 checked_at = min((began, *check_times.values()))
-                if not runner.fresh_checks or self.clock.now() - checked_at < _CHECKS_REPEATED:
+                if not action.fresh_checks or self.clock.now() - checked_at < _CHECKS_REPEATED:
                     break
             raise_if_stopped()  # the checks can take minutes
             number = record.number
@@ -151,7 +152,7 @@ class OperationRun:
             yield from self._call(record, announce, is_wait=record.only_waits)
             yield from self._confirm_lock(record)
             yield StepStarted(number, record.step)
-            step_results = yield from self._attempt(record, runner, {**results, **before}, checked_at)
+            step_results = yield from self._attempt(record, action, {**results, **before}, checked_at)
         self._record("step-done", number=record.number, found=dict(step_results))
         yield StepDone(record.number, step_results)
         return step_results
@@ -184,7 +185,7 @@ class OperationRun:
             raise
 
     def _attempt(
-        self, record: StepRecord, runner: Runner, results: StepResults, checked_at: datetime
+        self, record: StepRecord, action: Action[Any], results: StepResults, checked_at: datetime
     ) -> Generator[Event, None, StepResults]:
         """Run the step and return its results; a failure is recorded, with whether it certainly changed nothing.
 
@@ -194,13 +195,11 @@ class OperationRun:
             checked_at: When the oldest of the step's checks was made.
         """
         expires = None
-        if runner.fresh_checks:
+        if action.fresh_checks:
             expires = checked_at + _CHECKS_VALID
-        run = runner.run
-        if runner.retry and record.changed:
-            run = runner.retry
+        run = action.retry if record.changed else action.run
         try:
-            with closing(run(record.step, results)) as progress:
+            with closing(run(results)) as progress:
                 return (yield from self._relay_progress(record, results, progress, expires))
         except HsmctlError as error:
             is_cut_off = isinstance(error, FailedUnanswered) or (isinstance(error, DeviceError) and error.is_cut_off)
@@ -220,7 +219,7 @@ class OperationRun:
         return Conflict(f"{error.what}, {cluster_id} is {cluster.state}", error.why, next_command(cluster))
 
     def _earlier_results(
-        self, record: StepRecord, runner: Runner, results: StepResults
+        self, record: StepRecord, action: Action[Any], results: StepResults
     ) -> Generator[Event, None, StepResults | None]:
         """Return the results of an uncertain step if it has happened, or None if the step must run.
 
@@ -228,43 +227,43 @@ class OperationRun:
         """
         if record.state is not StepState.UNCERTAIN:
             return None
-        if runner.look is not None:
-            # Counted from now: a machine that slept may have sent the request long after the step's recorded start.
-            deadline = self.clock.monotonic() + runner.late
-            results_and_before = {**results, **record.before}
-            has_waited = False
-            while True:
-                look = partial(runner.look, record.step, results_and_before)
+        # Counted from now: a machine that slept may have sent the request long after the step's recorded start.
+        deadline = self.clock.monotonic() + action.late
+        look = partial(action.look, {**results, **record.before})
+        has_waited = False
+        while True:
+            try:
                 step_results = yield from self._call(record, look, is_wait=has_waited)
-                if step_results is not None:
-                    return step_results
-                seconds_left = deadline - self.clock.monotonic()
-                if seconds_left <= 0:
-                    return None
-                text = f"the earlier request may still complete; retrying in {seconds_left:.0f} s"
-                yield StepProgress(record.number, text, timedelta())
-                self.clock.sleep(min(seconds_left, _PAUSE_SECONDS))
-                has_waited = True
-        if record.step.effect is Effect.WAIT:
-            return None
-        raise Conflict(
-            f"step {record.number} of {self.operation.operation_id} may or may not have run",
+            except CannotTell:
+                raise self._unknown_outcome(record) from None
+            if step_results is not None:
+                return step_results
+            seconds_left = deadline - self.clock.monotonic()
+            if seconds_left <= 0:
+                return None
+            text = f"the earlier request may still complete; retrying in {seconds_left:.0f} s"
+            yield StepProgress(record.number, text, timedelta())
+            self.clock.sleep(min(seconds_left, _PAUSE_SECONDS))
+            has_waited = True
+
+    def _unknown_outcome(self, record: StepRecord) -> Conflict:
+        operation_id = self.operation.operation_id
+        return Conflict(
+            f"step {record.number} of {operation_id} may or may not have run",
             f"hsmctl cannot check it ({record.step.says})",
             "check it yourself, then "
-            + Command(
-                "operation abandon", self.operation.operation_id, cluster=None, options={"--reason": Blank("TEXT")}
-            ),
+            + Command("operation abandon", operation_id, cluster=None, options={"--reason": Blank("TEXT")}),
         )
 
     def _prepare(
-        self, record: StepRecord, runner: Runner, results: StepResults, check_times: dict[int, datetime]
+        self, record: StepRecord, action: Action[Any], results: StepResults, check_times: dict[int, datetime]
     ) -> Generator[Event, None, StepResults]:
         """Refuse the step if a check fails, and return what to store at its start."""
 
         def check() -> None:
             try:
                 self._end_if_overtaken()
-                self._read_secrets(record, runner)
+                self._read_secrets(record, action)
                 self._check(record, results, check_times)
             except HsmctlError:
                 check_times.clear()  # no check from before an outage counts after it
@@ -273,20 +272,18 @@ class OperationRun:
         has_waiting_check = any(planned.marks.waits_for for planned in record.step.preconditions)
         try:
             yield from self._call(record, check, is_wait=record.only_waits or has_waiting_check)
-            if runner.before:
-                return runner.before(record.step, {**results, **record.before})
+            return action.before({**results, **record.before})
         except HsmctlError as error:
             # Unlike "step-failed", this record means that the step was refused before it started.
             self._record("step-hindered", number=record.number, error=str(error))
             self._close_if_over(error, record)
             raise
-        return {}
 
-    def _read_secrets(self, record: StepRecord, runner: Runner) -> None:
+    def _read_secrets(self, record: StepRecord, action: Action[Any]) -> None:
         """Ask for the secrets of a step that has guards, so that no prompt comes between those and its change."""
         if not self.playbook.impact(record.step):
             return
-        secrets = runner.secrets(record.step, self.operation.with_done(self._done))
+        secrets = action.secrets(self.operation.with_done(self._done))
         for secret in sorted(secrets, key=lambda secret: secret.turn):
             began = self.clock.monotonic()
             secret.read()
@@ -418,14 +415,13 @@ def run_without_lock(plan: Plan, playbook: Playbook, clock: Clock) -> Generator[
     results_by_number: dict[int, StepResults] = {}
     for number, step in enumerate(plan.steps, 1):
         raise_if_stopped()
-        runner = playbook.runners.get(step.action)
-        if runner is None or runner.needs_lock:
+        if not playbook.knows(step) or playbook.action(step).needs_lock:
             break
         if number == 1:
             yield OperationStarted("", plan)
         yield StepStarted(number, step)
         began = clock.now()
-        with closing(runner.run(step, {"cluster_id": plan.target})) as progress:
+        with closing(playbook.action(step).run({"cluster_id": plan.target})) as progress:
             try:
                 while True:
                     yield StepProgress(number, next(progress), clock.now() - began)
@@ -433,13 +429,3 @@ def run_without_lock(plan: Plan, playbook: Playbook, clock: Clock) -> Generator[
                 results_by_number[number] = end.value
         yield StepDone(number, results_by_number[number])
     return results_by_number
-
-
-def _find_runner(playbook: Playbook, step: Step) -> Runner:
-    """Return the runner for a step.
-
-    Raises Conflict if this version of hsmctl does not know the step.
-    """
-    if step.action not in playbook.runners:
-        raise Conflict(f"{step.action}: {step.says}", "this version of hsmctl does not know this step", "update hsmctl")
-    return playbook.runners[step.action]

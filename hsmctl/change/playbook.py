@@ -1,11 +1,14 @@
-"""What an area declares so that its plans can be checked, run and resumed: a `Runner` for each kind of step."""
+"""What an area declares so that its plans can be checked, run and resumed: an `Action` for each kind of step."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
+from typing import Any
 
+from hsmctl.base.errors import Conflict
+from hsmctl.change.action import Action, CannotTell, ServedAction
 from hsmctl.change.rules.impact import AFFECTS_OTHERS, Impact
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -70,14 +73,60 @@ class Runner:
     """For a step that makes a check itself: by the option that overrides the check, the input that gets its reason."""
 
 
+def _as_action(runner: Runner) -> ServedAction:
+    class FromRunner(Action[None]):
+        fresh_checks = runner.fresh_checks
+        needs_lock = runner.needs_lock
+        reasons = runner.reasons
+        late = runner.late
+
+        @classmethod
+        def upgrade(cls, step: Step, plan: Plan, _: None) -> Step:
+            return runner.upgrade(step, plan)
+
+        @property
+        def impact(self) -> Impact:
+            if runner.impact is None:
+                return Impact.NONE
+            return runner.impact if isinstance(runner.impact, Impact) else runner.impact(self.planned)
+
+        def checks(self, steps: Sequence[Step], operation: Operation) -> Iterable[Precondition]:
+            return runner.checks(steps, operation) if runner.checks else ()
+
+        def uses(self, results: StepResults) -> Uses:
+            return runner.uses(self.planned, results)
+
+        def secrets(self, operation: Operation) -> Iterable[StepSecret]:
+            return runner.secrets(self.planned, operation)
+
+        def to_finish(self, plan: Plan) -> str | None:
+            return runner.to_finish(self.planned, plan) if runner.to_finish else None
+
+        def before(self, results: StepResults) -> StepResults:
+            return runner.before(self.planned, results) if runner.before else {}
+
+        def run(self, results: StepResults) -> Generator[str, None, StepResults]:
+            return runner.run(self.planned, results)
+
+        def retry(self, results: StepResults) -> Generator[str, None, StepResults]:
+            return (runner.retry or runner.run)(self.planned, results)
+
+        def look(self, results: StepResults) -> StepResults | None:
+            return runner.look(self.planned, results) if runner.look else super().look(results)
+
+    return ServedAction(FromRunner, None)
+
+
 @dataclass(frozen=True, slots=True)
 class Playbook:
     """All that is needed to run the plans of one command noun, such as `cluster` or `key`."""
 
-    runners: Mapping[str, Runner]
-    """The runners by `Step.action`."""
+    runners: Mapping[str, Runner] = field(default_factory=dict)
+    """The kinds of step that are no class yet."""
     readers: Mapping[str, Reader] = field(default_factory=dict)
     """The functions that check preconditions again, by `Precondition.key`."""
+    actions: Mapping[str, ServedAction] = field(default_factory=dict)
+    """The kinds of step by `Step.action`."""
     shared_readers: Callable[[], AbstractContextManager[Mapping[str, Reader]]] = lambda: nullcontext({})
     """Opens the readers that all playbooks have, for one round of checks; `app/plans.py` sets it."""
     surroundings: NameMeanings = field(default_factory=NameMeanings)
@@ -119,10 +168,39 @@ class Playbook:
         runners = {**self.runners, action: replace(runner, upgrade=upgrade)}
         return replace(self, runners=runners, readers={**self.readers, key: reader})
 
+    def _served(self, step: Step) -> ServedAction:
+        return _as_action(self.runners[step.action]) if step.action in self.runners else self.actions[step.action]
+
+    def knows(self, step: Step) -> bool:
+        """Return whether this version of hsmctl can run a step."""
+        return step.action in self.actions or step.action in self.runners
+
+    def action(self, step: Step) -> Action[Any]:
+        """Return the action that checks and runs a step.
+
+        Raises Conflict if this version of hsmctl does not know the step, or cannot read it.
+        """
+        if not self.knows(step):
+            why = "this version of hsmctl does not know this step"
+            raise Conflict(f"{step.action}: {step.says}", why, "update hsmctl")
+        served = self._served(step)
+        return served.kind.for_step(step, served.service)
+
+    def results_if_done(self, step: Step, results: StepResults) -> StepResults | None:
+        """Return the results of an uncertain step if it is known to have happened, else None."""
+        try:
+            return self.action(step).look(results) if self.knows(step) else None
+        except CannotTell:
+            return None
+
+    def secrets(self, step: Step, operation: Operation) -> Iterable[StepSecret]:
+        """Name what a step may prompt for."""
+        return self.action(step).secrets(operation) if self.knows(step) else ()
+
     def uses(self, operation: Operation) -> list[Uses]:
         """Return the files, hosts, tokens and settings that each unfinished step uses."""
-        steps = (record.step for record in operation.left if record.step.action in self.runners)
-        return [self.runners[step.action].uses(step, operation.found) for step in steps]
+        steps = (record.step for record in operation.left if self.knows(record.step))
+        return [self.action(step).uses(operation.found) for step in steps]
 
     def prepare_resume(self, operation: Operation) -> Operation:
         """Return the operation with its steps upgraded, after checking that it may be resumed in this process.
@@ -134,46 +212,44 @@ class Playbook:
         return upgraded
 
     def upgrade_steps(self, operation: Operation) -> Operation:
-        """Return the operation with each step completed by its runner's `upgrade`."""
+        """Return the operation with each step completed by the `upgrade` of its kind."""
         records = []
         for record in operation.steps:
-            runner = self.runners.get(record.step.action)
-            if runner is not None:
-                record = replace(record, step=runner.upgrade(record.step, operation.plan))
+            if self.knows(record.step):
+                served = self._served(record.step)
+                record = replace(record, step=served.kind.upgrade(record.step, operation.plan, served.service))
             records.append(record)
         return replace(operation, steps=tuple(records))
 
     def impact(self, step: Step) -> Impact:
         """Return what a step does. A step that this version does not know never runs, so it does nothing.
 
-        Raises TypeError if the step affects others, and its runner has no `checks` that read who they are.
+        Raises TypeError if the step affects others, and has no `checks` that read who they are.
         """
-        runner = self.runners.get(step.action)
-        if runner is None or runner.impact is None:
+        if not self.knows(step):
             return Impact.NONE
-        impact = runner.impact if isinstance(runner.impact, Impact) else runner.impact(step)
-        if impact & AFFECTS_OTHERS and runner.checks is None:
-            raise TypeError(f"the runner of {step.action} does not read whom it affects")
-        return impact
+        action = self.action(step)
+        if action.impact & AFFECTS_OTHERS and type(action).checks is Action.checks:
+            raise TypeError(f"{step.action} does not read whom it affects")
+        return action.impact
 
     def step_overrides(self, operation: Operation) -> tuple[str, ...]:
         """Return the options that override the checks inside the step at which an operation has failed."""
         if not operation.error:
             return ()
-        runner = self.runners.get(operation.left[0].step.action)
-        return tuple(runner.reasons) if runner else ()
+        return tuple(self._reasons(operation.left[0].step))
 
     def with_reasons(self, step: Step, reasons: Mapping[str, str]) -> Step:
-        """Return the step with those of the operator's reasons, by option, that its runner asks for."""
-        runner = self.runners.get(step.action)
-        if runner is None:
-            return step
-        inputs = {name: reasons[option] for option, name in runner.reasons.items() if option in reasons}
+        """Return the step with those of the operator's reasons, by option, that its kind asks for."""
+        inputs = {name: reasons[option] for option, name in self._reasons(step).items() if option in reasons}
         return replace(step, inputs={**step.inputs, **inputs})
 
     def has_reason(self, step: Step, option: str) -> bool:
         """Return whether this option has overridden a check that the step makes itself."""
-        return self.runners[step.action].reasons.get(option, "") in step.inputs
+        return self._reasons(step).get(option, "") in step.inputs
+
+    def _reasons(self, step: Step) -> Mapping[str, str]:
+        return self._served(step).kind.reasons if self.knows(step) else {}
 
     @contextmanager
     def open_readers(self) -> Iterator[Mapping[str, Reader]]:

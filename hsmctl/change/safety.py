@@ -2,7 +2,7 @@
 
 There are three kinds. *Guards* follow from the `impact` of the steps, whoever planned them. They are made before every
 step that changes something, and so are the planner's preconditions that have a `key`. The planner's other checks are
-made again by the runner's `checks`, after each *pause*: a prompt, an approval, a wait or an interruption. If a step
+made again by the action's `checks`, after each *pause*: a prompt, an approval, a wait or an interruption. If a step
 replaces something or removes access, they are made even without a pause, unless the plan's `checked_actions` name it.
 """
 
@@ -108,9 +108,9 @@ def _way_to_finish(plan: Plan, playbook: Playbook) -> str:
     """Return how a plan's changes are brought to an HSM that they have missed; empty if one of them cannot be."""
     ways = []
     for step in plan.steps:
-        runner = playbook.runners.get(step.action)
-        if runner and runner.to_finish:
-            ways.append(runner.to_finish(step, plan))
+        way = playbook.action(step).to_finish(plan) if playbook.knows(step) else None
+        if way is not None:
+            ways.append(way)
         elif playbook.impact(step) & THROUGH_HOST:
             return ""
     if not all(ways):
@@ -149,7 +149,7 @@ class OperationChecks:
         self._checked_actions.clear()
 
     def is_outdated(self, step: Step) -> bool:
-        """Return whether the runner's `checks` are due before this step."""
+        """Return whether the action's `checks` are due before this step."""
         return step.action not in self._checked_actions
 
     def due(self, record: StepRecord) -> list[Precondition]:
@@ -171,13 +171,13 @@ class OperationChecks:
 
     def plan_again(self, operation: Operation) -> list[Precondition]:
         """Repeat the planner's checks for the next step, and for the later steps of its kind."""
-        action = operation.left[0].step.action
-        self._checked_actions.add(action)
-        runner = self._playbook.runners.get(action)
-        if runner is None or runner.checks is None:
+        step = operation.left[0].step
+        self._checked_actions.add(step.action)
+        if not self._playbook.knows(step):
             return []
-        steps = [record.step for record in operation.left if record.step.action == action]
-        return [self._with_override(check) for check in runner.checks(steps, operation) if not check.key]
+        steps = [record.step for record in operation.left if record.step.action == step.action]
+        checks = self._playbook.action(step).checks(steps, operation)
+        return [self._with_override(check) for check in checks if not check.key]
 
     def read_back(self, number: int, results: StepResults) -> None:
         """After the last step through a host, find out whether the host has lost an HSM meanwhile.
@@ -226,9 +226,8 @@ class OperationChecks:
         checks = list(self._present_checks(operation))
         if not all(check.met for check in checks):
             record = operation.left[0]
-            runner = self._playbook.runners.get(record.step.action)
-            if record.changed and runner and runner.look:
-                step_results = runner.look(record.step, {**operation.found, **record.before})
+            if record.changed:
+                step_results = self._playbook.results_if_done(record.step, {**operation.found, **record.before})
                 if step_results is not None:
                     return self.present_plan(operation.with_done({record.number: step_results}))
             if not record.changed and (note := self._playbook.stop_note(operation)):

@@ -43,8 +43,7 @@ def with_opened_keys(session: Session, plan: Plan, operation: Operation, playboo
 
 def _key_secrets(operation: Operation, playbook: Playbook) -> Iterator[StepSecret]:
     for record in playbook.upgrade_steps(operation).left:
-        if runner := playbook.runners.get(record.step.action):
-            yield from (secret for secret in runner.secrets(record.step, operation) if secret.key)
+        yield from (secret for secret in playbook.secrets(record.step, operation) if secret.key)
 
 
 def _open(session: Session, secret: StepSecret) -> str:

@@ -6,14 +6,16 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
+from typing_extensions import override
+
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, NotFound, UsageError
 from hsmctl.base.polling import Wait, poll_until
-from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.action import Action, served_by
+from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.impact import Impact
-from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults, operations
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.io.backups import AwsBackups
@@ -61,32 +63,6 @@ class BackupDetails:
     sharing_unknown: str | None
     """Why the sharing could not be read; None if it was."""
     deletable: Precondition
-
-
-@dataclass(frozen=True, kw_only=True)
-class _BackupCluster(Inputs):
-    cluster_id: str | None = None
-    """Empty if AWS names none; None in the plans of earlier versions."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class _RetentionInputs(BackupInputs):
-    """The step inputs for exempting a backup from the retention policy, or ending the exemption."""
-
-    for_ever: str
-    """`true` or `false`."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class _BackupSharingInputs(BackupInputs):
-    """The step inputs for sharing a backup."""
-
-    arn: str
-    accounts: tuple[str, ...]
-    """The accounts that would have it afterwards, as the plan saw them. Earlier versions stored only these."""
-    add: tuple[str, ...] | None = None
-    remove: tuple[str, ...] | None = None
-    """The accounts that lose it; if empty, all do except `accounts`."""
 
 
 class Backups(Service):
@@ -187,21 +163,10 @@ class Backups(Service):
         """
         if region == self.plane.region:
             raise UsageError(f"copy to {region}", "the backup is already in this region", "choose another region")
-        inputs = BackupCopyInputs(backup=backup.backup_id, region=region).stored()
+        copy = BackupCopyInputs(backup=backup.backup_id, region=region)
         steps = (
-            Step(
-                action=BackupAction.COPY_BACKUP,
-                says=f"copy {backup.backup_id} to {region}",
-                inputs=inputs,
-                permissions=("cloudhsm:CopyBackupToRegion", "cloudhsm:TagResource", "cloudhsm:UntagResource"),
-            ),
-            Step(
-                action=BackupAction.WAIT_COPY,
-                says=f"wait until the copy is READY in {region}",
-                effect=Effect.WAIT,
-                inputs=inputs,
-                permissions=("cloudhsm:DescribeBackups",),
-            ),
+            CopyBackup(copy=copy).step(f"copy {backup.backup_id} to {region}"),
+            WaitForCopy(copy=copy).step(f"wait until the copy is READY in {region}"),
         )
         warnings = (
             *self.failed_drill_warnings(backup),
@@ -212,12 +177,10 @@ class Backups(Service):
 
     def plan_delete(self, backup: Backup) -> Plan:
         """Plan to delete the backup; it can be undeleted for 7 days."""
-        step = _step(
-            BackupAction.DELETE_BACKUP, f"delete {backup.backup_id}", backup, "cloudhsm:DeleteBackup", Effect.DESTROY
-        )
         sources = self.sources()
         deletable = self._check_deletable(backup, sources)
-        step = replace(step, preconditions=(deletable,), undo_days=7)
+        deletion = DeleteBackup(backup=backup.backup_id, cluster_id=_cluster_of(backup))
+        step = deletion.step(f"delete {backup.backup_id}", deletable)
         warning = "to cancel the deletion: " + Command("backup undelete", backup.backup_id, cluster=None)
         warnings = (*self._sharing_warnings(backup), warning)
         if deletable.holds:
@@ -252,7 +215,8 @@ class Backups(Service):
             why=f"it is {backup.state}",
             fix=fix,
         )
-        step = _step(BackupAction.RESTORE_BACKUP, f"undelete {backup.backup_id}", backup, "cloudhsm:RestoreBackup")
+        undeletion = UndeleteBackup(backup=backup.backup_id, cluster_id=_cluster_of(backup))
+        step = undeletion.step(f"undelete {backup.backup_id}")
         warnings = (
             "if the retention policy deleted it, it will be deleted again; afterwards, run "
             + Command("backup retain", Blank("BACKUP"), cluster=None),
@@ -275,10 +239,10 @@ class Backups(Service):
             warnings = tuple(self._sharing_warnings(backup))
             if not refusals:
                 warnings += (*sources.expiry_warnings(backup, now), *sources.warnings(backup))
-        says = f"{verb} {backup.backup_id} {how_long}"
-        step = _step(BackupAction.RETAIN_BACKUP, says, backup, "cloudhsm:ModifyBackupAttributes")
-        retention = _RetentionInputs(backup=backup.backup_id, for_ever=str(for_ever).lower())
-        step = step.with_inputs(retention)
+        retention = RetainBackup(
+            backup=backup.backup_id, cluster_id=_cluster_of(backup), for_ever=str(for_ever).lower()
+        )
+        step = retention.step(f"{verb} {backup.backup_id} {how_long}")
         plan = self._plan(f"{verb} {backup.backup_id}", backup, (step,), *refusals, warnings=warnings)
         return replace(plan, is_redundant=backup.never_expires == for_ever)
 
@@ -330,159 +294,9 @@ class Backups(Service):
         return self._sharing_plan(f"unshare {backup.backup_id}", backup, remaining, warnings, remove=tuple(accounts))
 
     def playbook(self) -> Playbook:
-        """Return the runners for the steps of backup plans, and the function that rechecks a deletion."""
-        runners: dict[str, Runner] = {
-            BackupAction.COPY_BACKUP: Runner(
-                self._copy,
-                self._find_copy,
-                self._record_existing_copies,
-                late=self.connection.grace_time,
-                impact=Impact.NONE,
-                checks=self._check_still_ready,
-            ),
-            BackupAction.WAIT_COPY: Runner(self._wait_copy, impact=Impact.NONE),
-            BackupAction.DELETE_BACKUP: Runner(
-                self._delete,
-                self._find_deletion,
-                impact=Impact.FINAL | Impact.DELETES,
-                checks=self._check_still_ready,
-                upgrade=self._with_cluster,
-            ),
-            BackupAction.RESTORE_BACKUP: Runner(
-                self._restore, self._find_restoration, impact=Impact.NONE, checks=self._check_still_pending
-            ),
-            # These steps set a value, so they can be repeated without checking whether they have happened.
-            BackupAction.RETAIN_BACKUP: Runner(
-                self._retain,
-                lambda *_: None,
-                impact=_retention_impact,
-                checks=self._check_release_again,
-                upgrade=self._with_cluster,
-            ),
-            BackupAction.SHARE_BACKUP: Runner(
-                self._share,
-                lambda *_: None,
-                impact=Impact.REPLACES,
-                checks=self._check_still_ready,
-                upgrade=_with_request,
-            ),
-        }
-        return Playbook(runners, {CAN_BE_DELETED: self._recheck_deletable})
-
-    def _copies(self, step: Step) -> Sequence[Backup]:
-        inputs = BackupCopyInputs.of(step.inputs)
-        return self.use(AwsBackups).copies(inputs.backup, inputs.region)
-
-    def _record_existing_copies(self, step: Step, _: StepResults) -> StepResults:
-        """Record the ids of the existing copies, so that the new copy can be recognized later."""
-        return {"known_copies": " ".join(copy.backup_id for copy in self._copies(step))}
-
-    def _copy(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        known_copies = self._record_existing_copies(step, results)
-        inputs = BackupCopyInputs.of(step.inputs)
-        yield "calling CopyBackupToRegion"
-        self.use(AwsBackups).copy(inputs.backup, inputs.region)
-        return known_copies
-
-    def _find_copy(self, step: Step, results: StepResults) -> StepResults | None:
-        """Report the step as done if there is a copy that did not exist before."""
-        new_copy = self._new_copy(step, results)
-        if new_copy:
-            return {"known_copies": results.get("known_copies", "")}
-        return None
-
-    def _new_copy(self, step: Step, results: StepResults) -> Backup | None:
-        known_ids = results.get("known_copies", "").split()
-        return next((copy for copy in self._copies(step) if copy.backup_id not in known_ids), None)
-
-    def _wait_copy(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Find the new copy, because AWS does not return its id, and wait until it is READY.
-
-        Raises:
-            Conflict: the copy failed; AWS then shows it as DELETED (user guide, copy-backup-to-region).
-        """
-
-        def read_copy() -> Backup | None:
-            copy = self._new_copy(step, results)
-            if copy is not None and copy.state is BackupState.DELETED:
-                raise Conflict(f"the copy {copy.backup_id} failed", "AWS shows it as DELETED", "start the copy again")
-            return copy
-
-        copy = yield from poll_until(
-            read_copy,
-            _is_ready_copy,
-            _copy_progress,
-            clock=self.clock,
-            every=self.connection.poll_interval,
-            limit=_COPY_TIME_LIMIT,
-        )
-        if copy:
-            return {"copy_id": copy.backup_id}
-        return {}
-
-    def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield "calling DeleteBackup"
-        self.use(AwsBackups).delete(BackupInputs.of(step.inputs).backup)
-        return {}
-
-    def _find_deletion(self, step: Step, _: StepResults) -> StepResults | None:
-        """Return empty results if the backup is deleted or pending deletion, and None if it is not."""
-        deleted_states = (BackupState.PENDING_DELETION, BackupState.DELETED)
-        backup = self._step_backup(step)
-        if backup.state in deleted_states:
-            return {}
-        return None
-
-    def _restore(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield "calling RestoreBackup"
-        self.use(AwsBackups).restore(BackupInputs.of(step.inputs).backup)
-        return {}
-
-    def _find_restoration(self, step: Step, _: StepResults) -> StepResults | None:
-        """Return empty results if the backup is READY again, and None if it is not."""
-        backup = self._step_backup(step)
-        if backup.state is BackupState.READY:
-            return {}
-        return None
-
-    def _retain(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield "calling ModifyBackupAttributes"
-        retention = _RetentionInputs.of(step.inputs)
-        self.use(AwsBackups).retain(retention.backup, for_ever=retention.for_ever == "true")
-        return {}
-
-    def _share(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Add or remove the step's accounts in the policy that the backup has now."""
-        sharing = _BackupSharingInputs.of(step.inputs)
-        policy = self.use(AwsBackups).policy(sharing.arn)
-        accounts = sorted(_accounts_after(sharing, {*shared_with(policy)}))
-        if accounts:
-            check_can_be_rewritten(self.show(sharing.backup), policy)
-            yield "calling PutResourcePolicy"
-            self.use(AwsBackups).share(sharing.arn, sharing_policy(sharing.arn, accounts))
-        elif shared_with(policy):
-            yield "calling DeleteResourcePolicy"
-            self.use(AwsBackups).share(sharing.arn, None)
-        return {}
-
-    def _step_backup(self, step: Step) -> Backup:
-        return self.show(BackupInputs.of(step.inputs).backup)
-
-    def _check_still_ready(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
-        return (is_ready(self._step_backup(steps[0])),)
-
-    def _check_still_pending(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
-        return self.plan_restore(self._step_backup(steps[0])).checks
-
-    def _check_release_again(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
-        for_ever = _RetentionInputs.of(steps[0].inputs).for_ever == "true"
-        return self.plan_retain(self._step_backup(steps[0]), for_ever=for_ever).checks
-
-    def _with_cluster(self, step: Step, _: Plan) -> Step:
-        """Add the backup's cluster, whose hold protects it, to a step of an earlier version."""
-        if _BackupCluster.of(step.inputs).cluster_id is not None:
-            return step
-        return replace(step, inputs={**step.inputs, **_backup_inputs(self._step_backup(step))})
+        """Return the steps of backup plans, and the function that rechecks a deletion."""
+        actions = served_by(self, CopyBackup, WaitForCopy, DeleteBackup, UndeleteBackup, RetainBackup, ShareBackup)
+        return Playbook(actions=actions, readers={CAN_BE_DELETED: self._recheck_deletable})
 
     def _recheck_deletable(self, precondition: Precondition, _: StepResults) -> Precondition:
         return self._check_deletable(self.show(BackupInputs.of(precondition.inputs).backup), self.sources())
@@ -507,14 +321,8 @@ class Backups(Service):
         says = "stop sharing it"
         if accounts:
             says = f"share it with {', '.join(accounts)}"
-        step = _step(BackupAction.SHARE_BACKUP, says, backup, "cloudhsm:PutResourcePolicy")
-        step = replace(
-            step,
-            inputs=_BackupSharingInputs(
-                backup=backup.backup_id, arn=backup.arn, accounts=tuple(accounts), **request
-            ).stored(),
-        )
-        return self._plan(title, backup, (step,), is_ready(backup), warnings=warnings)
+        sharing = ShareBackup(backup=backup.backup_id, arn=backup.arn, accounts=tuple(accounts), **request)
+        return self._plan(title, backup, (sharing.step(says),), is_ready(backup), warnings=warnings)
 
     def _plan(
         self,
@@ -529,41 +337,238 @@ class Backups(Service):
         )
 
 
-def _backup_inputs(backup: Backup) -> dict[str, str]:
-    cluster_id = backup.cluster_id or backup.source_cluster or ""
-    return BackupInputs(backup=backup.backup_id).stored() | _BackupCluster(cluster_id=cluster_id).stored()
+@dataclass(frozen=True, kw_only=True)
+class _BackupCopyAction(Action[Backups]):
+    """A step of a copy. AWS does not return its id, so it is recognized as the one that did not exist before."""
+
+    impact = Impact.NONE
+
+    copy: BackupCopyInputs
+
+    def _copies(self) -> Sequence[Backup]:
+        return self.service.use(AwsBackups).copies(self.copy.backup, self.copy.region)
+
+    def _new_copy(self, results: StepResults) -> Backup | None:
+        known_ids = results.get("known_copies", "").split()
+        return next((copy for copy in self._copies() if copy.backup_id not in known_ids), None)
 
 
-def _retention_impact(step: Step) -> Impact:
-    if _RetentionInputs.of(step.inputs).for_ever == "true":
-        return Impact.NONE
-    return Impact.DELETES
+class CopyBackup(_BackupCopyAction):
+    """Starts the copy of a backup to another region."""
+
+    action = BackupAction.COPY_BACKUP
+    permissions = ("cloudhsm:CopyBackupToRegion", "cloudhsm:TagResource", "cloudhsm:UntagResource")
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        yield is_ready(self.service.show(self.copy.backup))
+
+    @override
+    def before(self, results: StepResults) -> StepResults:
+        return {"known_copies": " ".join(copy.backup_id for copy in self._copies())}
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        known_copies = self.before(results)
+        yield "calling CopyBackupToRegion"
+        self.service.use(AwsBackups).copy(self.copy.backup, self.copy.region)
+        return known_copies
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        return {"known_copies": results.get("known_copies", "")} if self._new_copy(results) else None
+
+    @property
+    @override
+    def late(self) -> float:
+        return self.service.connection.grace_time
 
 
-def _with_request(step: Step, plan: Plan) -> Step:
-    """Mark an earlier version's step that stops sharing; only its title tells it from one that shares."""
-    if plan.title.startswith("unshare"):
-        return replace(step, inputs={"remove": "", **step.inputs})
-    return step
+class WaitForCopy(_BackupCopyAction):
+    """Waits until the copy is READY. AWS shows a failed one as DELETED (user guide, copy-backup-to-region)."""
+
+    action = BackupAction.WAIT_COPY
+    effect = Effect.WAIT
+    permissions = ("cloudhsm:DescribeBackups",)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        def read_copy() -> Backup | None:
+            copy = self._new_copy(results)
+            if copy is not None and copy.state is BackupState.DELETED:
+                raise Conflict(f"the copy {copy.backup_id} failed", "AWS shows it as DELETED", "start the copy again")
+            return copy
+
+        copy = yield from poll_until(
+            read_copy,
+            _is_ready_copy,
+            _copy_progress,
+            clock=self.service.clock,
+            every=self.service.connection.poll_interval,
+            limit=_COPY_TIME_LIMIT,
+        )
+        return {"copy_id": copy.backup_id} if copy else {}
 
 
-def _accounts_after(sharing: _BackupSharingInputs, current: set[str]) -> set[str]:
-    """Return the accounts that have a backup after a step.
+@dataclass(frozen=True, kw_only=True)
+class _HeldBackupAction(Action[Backups]):
+    """A step that can end a backup, which a hold on its cluster prevents."""
 
-    Raises OperationFailed if an earlier version's step would add several, because one may have been removed since.
-    """
-    if sharing.add is not None:
-        return current | {*sharing.add}
-    if sharing.remove:
-        return current - {*sharing.remove}
-    if sharing.remove is not None:
-        return current & {*sharing.accounts}
-    added = {*sharing.accounts} - current
-    if len(added) > 1:
-        why = f"it was not recorded which of {', '.join(sorted(added))} you asked for"
-        again = Command("backup share", sharing.backup, cluster=None, options={"--with": Blank("ACCOUNT")})
-        raise OperationFailed(f"{sharing.backup} was not shared", why, again)
-    return current | added
+    backup: str
+    cluster_id: str | None = None
+    """Empty if AWS names none; None in the plans of earlier versions."""
+
+    @classmethod
+    @override
+    def upgrade(cls, step: Step, plan: Plan, backups: Backups) -> Step:
+        stored = cls.of(step.inputs)
+        if stored.cluster_id is not None:
+            return step
+        return step.with_inputs(replace(stored, cluster_id=_cluster_of(backups.show(stored.backup))))
+
+
+class DeleteBackup(_HeldBackupAction):
+    """Deletes a backup."""
+
+    action = BackupAction.DELETE_BACKUP
+    effect = Effect.DESTROY
+    permissions = ("cloudhsm:DeleteBackup",)
+    undo_days = 7
+    impact = Impact.FINAL | Impact.DELETES
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        yield is_ready(self.service.show(self.backup))
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield "calling DeleteBackup"
+        self.service.use(AwsBackups).delete(self.backup)
+        return {}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        is_deleted = self.service.show(self.backup).state in (BackupState.PENDING_DELETION, BackupState.DELETED)
+        return {} if is_deleted else None
+
+
+@dataclass(frozen=True, kw_only=True)
+class UndeleteBackup(Action[Backups]):
+    """Cancels the pending deletion of a backup."""
+
+    action = BackupAction.RESTORE_BACKUP
+    permissions = ("cloudhsm:RestoreBackup",)
+    impact = Impact.NONE
+
+    backup: str
+    cluster_id: str | None = None
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        return self.service.plan_restore(self.service.show(self.backup)).checks
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield "calling RestoreBackup"
+        self.service.use(AwsBackups).restore(self.backup)
+        return {}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        return {} if self.service.show(self.backup).state is BackupState.READY else None
+
+
+@dataclass(frozen=True, kw_only=True)
+class RetainBackup(_HeldBackupAction):
+    """Exempts a backup from the retention policy, or ends the exemption."""
+
+    action = BackupAction.RETAIN_BACKUP
+    permissions = ("cloudhsm:ModifyBackupAttributes",)
+    is_repeatable = True
+
+    for_ever: str
+    """`true` or `false`."""
+
+    @property
+    @override
+    def impact(self) -> Impact:
+        return Impact.NONE if self.for_ever == "true" else Impact.DELETES
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        return self.service.plan_retain(self.service.show(self.backup), for_ever=self.for_ever == "true").checks
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield "calling ModifyBackupAttributes"
+        self.service.use(AwsBackups).retain(self.backup, for_ever=self.for_ever == "true")
+        return {}
+
+
+@dataclass(frozen=True, kw_only=True)
+class ShareBackup(Action[Backups]):
+    """Adds or removes accounts in the policy that the backup has when the step runs."""
+
+    action = BackupAction.SHARE_BACKUP
+    permissions = ("cloudhsm:PutResourcePolicy",)
+    impact = Impact.REPLACES
+    is_repeatable = True
+
+    backup: str
+    arn: str
+    accounts: tuple[str, ...]
+    """The accounts that would have it afterwards, as the plan saw them. Earlier versions stored only these."""
+    add: tuple[str, ...] | None = None
+    remove: tuple[str, ...] | None = None
+    """The accounts that lose it; if empty, all do except `accounts`."""
+
+    @classmethod
+    @override
+    def upgrade(cls, step: Step, plan: Plan, backups: Backups) -> Step:
+        """Mark an earlier version's step that stops sharing; only its title tells it from one that shares."""
+        if plan.title.startswith("unshare"):
+            return replace(step, inputs={"remove": "", **step.inputs})
+        return step
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        yield is_ready(self.service.show(self.backup))
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        aws_backups = self.service.use(AwsBackups)
+        policy = aws_backups.policy(self.arn)
+        accounts = sorted(self._accounts_after({*shared_with(policy)}))
+        if accounts:
+            check_can_be_rewritten(self.service.show(self.backup), policy)
+            yield "calling PutResourcePolicy"
+            aws_backups.share(self.arn, sharing_policy(self.arn, accounts))
+        elif shared_with(policy):
+            yield "calling DeleteResourcePolicy"
+            aws_backups.share(self.arn, None)
+        return {}
+
+    def _accounts_after(self, current: set[str]) -> set[str]:
+        """Return the accounts that have the backup afterwards.
+
+        Raises OperationFailed if an earlier version's step would add several, because one may have been removed since.
+        """
+        if self.add is not None:
+            return current | {*self.add}
+        if self.remove:
+            return current - {*self.remove}
+        if self.remove is not None:
+            return current & {*self.accounts}
+        added = {*self.accounts} - current
+        if len(added) > 1:
+            why = f"it was not recorded which of {', '.join(sorted(added))} you asked for"
+            again = Command("backup share", self.backup, cluster=None, options={"--with": Blank("ACCOUNT")})
+            raise OperationFailed(f"{self.backup} was not shared", why, again)
+        return current | added
+
+
+def _cluster_of(backup: Backup) -> str:
+    return backup.cluster_id or backup.source_cluster or ""
 
 
 def _is_ready_copy(copy: Backup | None) -> bool:
@@ -574,8 +579,3 @@ def _copy_progress(copy: Backup | None) -> str:
     if copy is None:
         return "AWS does not list the copy yet"
     return f"{copy.backup_id} is {copy.state.upper()}"
-
-
-def _step(action: str, says: str, backup: Backup, permission: str, effect: Effect = Effect.CHANGE) -> Step:
-    inputs = _backup_inputs(backup)
-    return Step(action=action, says=says, effect=effect, inputs=inputs, permissions=(permission,))

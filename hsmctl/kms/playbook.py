@@ -19,6 +19,7 @@ class KmsSteps(Service):
         keys = self.use(KmsKeys)
 
         return Playbook(
-            {**stores.runners(), **keys.runners(), **self.use(KmsImport).runners()},
+            {**keys.runners(), **self.use(KmsImport).runners()},
             {**keys.readers(), STATE_CHECK: stores.read_state},
+            stores.actions(),
         )

@@ -41,7 +41,7 @@ SCENES = {
 PROVED_ELSEWHERE = {
     "initialization/activation.py": "it sets only saved passwords, and a step of its own logs in with each",
     "initialization/io/activation.py": "the adapter of those steps",
-    "kms/stores.py": "KMS gets the same value, and logs in when the key store connects",
+    "kms/store_password.py": "KMS gets the same value, and logs in when the key store connects",
 }
 
 

@@ -211,9 +211,9 @@ def test_the_password_of_kmsuser_is_known_only_to_the_operation_that_set_it(same
     access = AdminAccess(cluster_id=CLUSTER)
     setting, creation = connection.use(KeyStores).create("orders", world.cluster, access, KmsPassword.NEW, "").steps
     first = playbook_of(connection, "kms")
-    list(first.runners[setting.action].run(setting, {}))
+    list(first.action(setting).run({}))
     second = first if same else playbook_of(connection, "kms")
-    said = list(second.runners[creation.action].run(creation, {}))
+    said = list(second.action(creation).run({}))
     assert any("setting another one" in line for line in said) is not same
 
 

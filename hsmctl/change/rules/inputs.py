@@ -1,7 +1,7 @@
 """Converts between the typed parameters of a step or precondition and the texts that a plan stores.
 
 A plan is written to the journal so that another process can resume it, and so its `inputs` are only strings. Each kind
-of step declares a subclass of `Inputs`. The planning code calls `stored`, and the code that runs the step calls `of`.
+of step is a subclass of `Inputs`; so is a group of inputs that several steps share, or that other areas read.
 For example, the fields `count=2, zones=("a", "b")` are stored as `{"count": "2", "zones": "a b"}`.
 """
 
@@ -22,13 +22,20 @@ class Inputs:
     """The base of a dataclass with the inputs of one kind of step; the names of its fields are stored.
 
     A field is text, a flag, a number, an enum of texts, or a tuple of words, which is stored with blanks between them.
-    A field that is None or False is not stored. One that older plans lack needs a default.
+    A field that is None or False is not stored. One that older plans lack needs a default. The fields of a field that
+    is itself an `Inputs` are stored beside the others.
     """
 
     def stored(self) -> dict[str, str]:
         """Return the fields as texts, for the `inputs` of a `Step` or a `Precondition`."""
-        values = {field.name: getattr(self, field.name) for field in fields(self)}
-        return {name: _to_text(value) for name, value in values.items() if value is not None and value is not False}
+        texts: dict[str, str] = {}
+        for name in (field.name for field in fields(self) if field.init):
+            value = getattr(self, name)
+            if isinstance(value, Inputs):
+                texts |= value.stored()
+            elif value is not None and value is not False:
+                texts[name] = _to_text(value)
+        return texts
 
     @classmethod
     def of(cls, stored: Mapping[str, str]) -> Self:
@@ -39,9 +46,12 @@ class Inputs:
         values: dict[str, Any] = {}
         inputs_class: type = cls
         types = _field_types(inputs_class)
-        for field in fields(cls):
-            if field.name in stored:
-                values[field.name] = _parse_value(types[field.name], field.name, stored[field.name])
+        for field in (field for field in fields(cls) if field.init):
+            kind = types[field.name]
+            if isinstance(kind, type) and issubclass(kind, Inputs):
+                values[field.name] = kind.of(stored)
+            elif field.name in stored:
+                values[field.name] = _parse_value(kind, field.name, stored[field.name])
             elif field.default is MISSING:
                 raise _unreadable_step_error(f"it has no {field.name}")
         return cls(**values)
