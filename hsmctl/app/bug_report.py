@@ -16,8 +16,8 @@ from collections.abc import Callable, Mapping
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.private_files import write_private
+from hsmctl.base.redaction import redacted
 from hsmctl.base.text_format import shell_word
-from hsmctl.cli.logs import redacted
 
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 _FORBIDDEN = (errno.EACCES, errno.EPERM, errno.EROFS)

@@ -1,6 +1,6 @@
 """Checks the client hosts of a cluster on behalf of the package `status`.
 
-The check itself is in the package `access`, which `status` may not import, so `app/areas.py` hands it to the commands.
+The check itself is in the package `access`, which `status` may not import, so its commands pass this function on.
 """
 
 from __future__ import annotations

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, TypeVar
 
 import click
 
-from hsmctl.app.areas import AREAS
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, ResultSummary, command_arguments
 from hsmctl.app.form_labels import field_help, field_label, form_title
 from hsmctl.app.root import MODULES, to_usage_error
@@ -130,7 +129,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     plans = list[Plan]()
     stream = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", newline="\n")
     output = _FormOutput(stdout=stream, stderr=stream, environ={})
-    session = Session(out=output, environ={}, areas=AREAS, age=lambda: 0.0, logs=False, hand_over=plans.append)
+    session = Session(out=output, environ={}, age=lambda: 0.0, logs=False, hand_over=plans.append)
     session.connection = session.without_context = connection
     session.out.shell_context = lambda: replace(shell_context_of_ui(connection.context), typed=session.typed_command)
     arguments = list(command_arguments(form, filled, connection.break_glass))

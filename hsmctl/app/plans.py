@@ -1,8 +1,7 @@
 """Connects plans with the packages that the code which makes a plan may not import.
 
 The functions here add warnings, guards and updates of client hosts to a plan. Others find its playbook and the command
-to suggest afterwards. `app/areas.py` hands them to the commands. Most imports are inside the functions, so that
-commands start quickly.
+to suggest afterwards. Most imports are inside the functions, so that commands start quickly.
 """
 
 from __future__ import annotations
@@ -28,7 +27,6 @@ if TYPE_CHECKING:
     from hsmctl.change.rules.new_settings import NewSettings
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
-    from hsmctl.cli.session import Session
     from hsmctl.cluster.safety_checks import Waivers
 
 _PLAYBOOKS: Mapping[str, tuple[str, str]] = {
@@ -74,7 +72,7 @@ _NEXT_BY_NOUN: Mapping[str, Command] = {
 """The command to suggest after a plan that has none of the actions in `_NEXT_BY_ACTION`."""
 
 
-def next_command(session: Session, plan: Plan, step_results: Mapping[str, str]) -> str:
+def next_command(connection: Connection, plan: Plan, step_results: Mapping[str, str]) -> str:
     """Return the command that shows or continues the work of a finished plan.
 
     A `client` plan without an AWS `account` has only installed packages for key operations.
@@ -87,7 +85,7 @@ def next_command(session: Session, plan: Plan, step_results: Mapping[str, str]) 
     command = next(
         (command for action, command in _NEXT_BY_ACTION.items() if action in actions), _NEXT_BY_NOUN[plan.noun]
     )
-    context = session.connection.context
+    context = connection.context
     if plan.noun == "key" and not cluster:
         command = Command("token list", cluster=None)
         if any(token.name == plan.subject for token in context.tokens):
@@ -224,24 +222,6 @@ def plan_repair(connection: Connection, cluster: Cluster, hsm: str, waivers: Wai
 
     plan = connection.use(HsmRepairs).plan(cluster, hsm, waivers, wait, connection.use(ReachCheck).blocked_zones)
     return connection.use(ReachCheck).add_reach_check(plan, waivers)
-
-
-def end_if_parked(session: Session, cluster: Cluster) -> None:
-    """End a check early with an answer if the cluster is parked, which means kept without HSMs on purpose.
-
-    It is here for the packages that may not import `cluster`.
-    """
-    if not cluster.active_hsms:
-        from hsmctl.cluster.commands import parked
-
-        parked.end_if_parked(session, cluster)
-
-
-def blocked_zones(connection: Connection, cluster: Cluster) -> Mapping[str, int]:
-    """Count for each zone the clients that could not reach a new HSM there."""
-    from hsmctl.access.reach_check import ReachCheck
-
-    return connection.use(ReachCheck).blocked_zones(cluster)
 
 
 def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:

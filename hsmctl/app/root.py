@@ -19,7 +19,6 @@ import click
 from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
-from hsmctl.app.areas import AREAS
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, NotFound, UsageError
 from hsmctl.cli.first_steps import lacks_setting, with_first_steps
 from hsmctl.cli.output import Format, Output
@@ -208,7 +207,7 @@ def run(
         format=_typed_format(arguments),
         service=next((word.upper() for word in arguments if word in NOUNS), "HSMCTL"),
     )
-    session = Session(out=out, environ=environ, areas=AREAS, age=age, connect=connect)
+    session = Session(out=out, environ=environ, age=age, connect=connect)
     try:
         with _naming_deleted_backup(session), _naming_open_rotation(session):
             code = _invoke(arguments, session)

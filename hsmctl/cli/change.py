@@ -20,6 +20,7 @@ from typing import TypeVar, assert_never
 
 import click
 
+from hsmctl.app import plans
 from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
@@ -204,10 +205,10 @@ def run_change(
         session.hand_over(plan)
         return ExitCode.OK
     session.out.cluster = plan.cluster_id or session.out.cluster
-    plan = session.areas.with_warnings(connection, plan)
+    plan = plans.with_warnings(connection, plan)
     if options.clients is not None:
-        plan = session.areas.with_clients(connection, plan, options.clients)
-    playbook = session.areas.playbook(connection, plan.noun)
+        plan = plans.with_clients(connection, plan, options.clients)
+    playbook = plans.playbook_of(connection, plan.noun)
     plan = connection.operations.with_preconditions(plan, playbook, replaces)
     plan = plan.with_waivers({DISCONNECTED_WAIVER: options.allow_disconnected, BREAK_WAIVER: options.allow_break})
     plan = _add_settings_step_or_advice(session, options, plan)
@@ -234,7 +235,7 @@ def run_change(
         confirm(clip_long_words(plan.title), plan.confirmation, options.confirm, why, plan.confirming_ids)
     was_asked = why and options.confirm is None
     # A new playbook, because key counts must be newer than it.
-    playbook = session.areas.playbook(connection, plan.noun)
+    playbook = plans.playbook_of(connection, plan.noun)
     events = connection.operations.apply(plan, playbook, unattended_since=None if was_asked else began)
     if finish is not None:
         return finish(plan, events)
@@ -321,7 +322,7 @@ def settle_settings(session: Session, plan: Plan, *, save: bool) -> tuple[str, .
 
 def change_result(session: Session, finished: OperationFinished, plan: Plan) -> CompletedChange:
     """Return the result of a change, with the command to run next."""
-    return change_document(finished, plan, session.areas.next_command(session, plan, finished.results))
+    return change_document(finished, plan, plans.next_command(session.connection, plan, finished.results))
 
 
 def begin_change(session: Session, options: ChangeOptions, *, reads_ahead: bool = False) -> None:
@@ -333,7 +334,7 @@ def begin_change(session: Session, options: ChangeOptions, *, reads_ahead: bool 
         connection.check_may_write()
     if reads_ahead:
         session.account()  # from here on, AWS's answers are cached
-        session.areas.read_ahead(connection)
+        plans.read_ahead(connection)
     session.check_account()
 
 
@@ -491,7 +492,7 @@ class _ProgressReporter:
         connection = self.session.connection
         with suppress(HsmctlError):  # the journal may be what has failed
             operation = connection.operations.find(self.operation_id)
-            self.session.out.risk = self.session.areas.playbook(connection, self._plan.noun).risk(operation)
+            self.session.out.risk = plans.playbook_of(connection, self._plan.noun).risk(operation)
 
     def say_how_to_resume(self, why: str) -> None:
         """If the operation is still open, say how to resume it."""

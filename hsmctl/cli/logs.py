@@ -1,26 +1,18 @@
 """Sets up logging: warnings go to standard error, more with -v, and secrets are always removed.
 
-`Session` calls `configure` before a command runs. `redacted` also cleans the tracebacks in bug reports.
+`Session` calls `configure` before a command runs.
 """
 
 from __future__ import annotations
 
 import logging
-import re
 import warnings
 from typing import TextIO
 
-from hsmctl.base.secret import redact
+from hsmctl.base.redaction import redacted
 from hsmctl.base.text_format import printable
 from hsmctl.cli.progress_line import LINE
 
-_PEM = r"(?s)-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?(?:-----END \1-----|\Z)"
-_NAME_AND_VALUE = (
-    r"""(?i)((?:password|passwd|passphrase|pin|secret(?:_?access_?key)?|session_?token)["']?\s*[=:]\s*)"""
-    r"""("[^"]*"|'[^']*'|[^\s,;)\]}]+)"""
-)
-"""Matches the name of a secret, such as `password=`, and its value. It is compiled only when the first record is
-written, because most runs write none."""
 _LEVELS_BY_VERBOSITY = (logging.WARNING, logging.INFO, logging.DEBUG)
 
 
@@ -39,11 +31,6 @@ class _LogHandler(logging.StreamHandler[TextIO]):
     def emit(self, record: logging.LogRecord) -> None:
         with LINE.hidden():
             super().emit(record)
-
-
-def redacted(text: str) -> str:
-    """Return the text without known secrets, private keys, and values after names such as `password=`."""
-    return re.sub(_NAME_AND_VALUE, r"\1•••", re.sub(_PEM, r"-----BEGIN \1----- •••", redact(text)))
 
 
 def configure(verbosity: int, stream: TextIO) -> None:

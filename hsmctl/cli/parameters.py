@@ -19,7 +19,6 @@ from click.core import ParameterSource
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.time_limit import OVERALL_SECONDS
-from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 
 if TYPE_CHECKING:
@@ -53,7 +52,9 @@ class Completed(click.types.StringParamType):
         incomplete: str,
     ) -> list[CompletionItem]:
         """Return the names that begin with what was typed."""
-        return ctx.ensure_object(Session).areas.complete(ctx, self.kind, incomplete)
+        from hsmctl.cli.completion_names import complete_names  # loads slowly
+
+        return complete_names(ctx, self.kind, incomplete)
 
 
 class OutputPath(click.Path):

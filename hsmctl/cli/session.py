@@ -21,7 +21,6 @@ from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, is_stored, re
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings
 from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set
 from hsmctl.base.settings.loader import LAB, config_path, folders, load, selected_context
-from hsmctl.cli.areas import Areas
 from hsmctl.cli.logs import configure
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.secret_prompt import AT_TERMINAL, ask, ask_mfa_code
@@ -44,7 +43,6 @@ class Session:
 
     out: Output
     environ: Mapping[str, str]
-    areas: Areas
     age: Callable[[], float]
     """Seconds since the process started; a time limit counts from there."""
     connect: Connect | None = None

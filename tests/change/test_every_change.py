@@ -130,7 +130,7 @@ OTHER_READERS = (
     # No scene comes to them. They read no inputs of steps.
     "hsmctl/password/rotation.py: operations =",
     "hsmctl/password/rotation.py: for operation in",
-    "hsmctl/app/completion_names.py",
+    "hsmctl/cli/completion_names.py",
     "hsmctl/initialization/cluster_up.py",
     "hsmctl/integration/inspection.py",
     "hsmctl/key/creating/if_missing.py",

@@ -17,12 +17,11 @@ from support.healthy.shapes import Shape
 from support.judges import shell_output
 from support.world import CLUSTER, HSMS, World, aes, lab_context
 
-from hsmctl.app import completion_names
-from hsmctl.app.areas import AREAS
 from hsmctl.app.commands.completion import VARIABLE
 from hsmctl.app.root import root
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings import Context
+from hsmctl.cli import completion_names
 from hsmctl.cli.output import Output
 from hsmctl.cli.session import Session
 from hsmctl.state.rules.past_check import PastCheck, PastReplica
@@ -34,7 +33,6 @@ def offered(world: World, line: str, folder: Path, context: Context | None = Non
     environ = {"HSMCTL_STATE_HOME": str(folder), "HSMCTL_CONFIG": str(folder / "config.toml")}
     out = Output(stdout=io.StringIO(), stderr=io.StringIO(), environ=environ)
     session = Session(
-        areas=AREAS,
         age=lambda: 0.0,
         out=out,
         environ=environ,

@@ -8,8 +8,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from hsmctl.base.redaction import redacted
 from hsmctl.base.secret import Secret
-from hsmctl.cli.logs import RedactingFormatter, configure, redacted
+from hsmctl.cli.logs import RedactingFormatter, configure
 
 KEY = "-----BEGIN EC PRIVATE KEY-----\nMHcCAQEEI\n-----END EC PRIVATE KEY-----"
 

@@ -11,7 +11,6 @@ import pytest
 from support.command_run import hsmctl
 from support.world import CLUSTER, ENDPOINT, HSMS, World
 
-from hsmctl.app.areas import AREAS
 from hsmctl.app.commands.ui import start_missing_lab
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
@@ -51,7 +50,6 @@ def test_the_ui_starts_a_lab_only_if_asked_for_one_that_does_not_exist(tmp_path:
         (tmp_path / "context.toml").touch()
     environ = {"HSMCTL_STATE_HOME": str(tmp_path), "HSMCTL_LAB_HOME": str(tmp_path)}
     session = Session(
-        areas=AREAS,
         age=lambda: 0.0,
         out=Output(stdout=io.StringIO(), stderr=io.StringIO(), environ=environ),
         environ=environ,

@@ -8,7 +8,6 @@ import pytest
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 from support.world import CLUSTER, HSMS, World
 
-from hsmctl.app.areas import AREAS
 from hsmctl.base.errors import PinRefused
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.cli.output import Output
@@ -55,7 +54,7 @@ def region(tmp_path):
 def password_in_commands(region, user="admin"):
     connection = region.hsmctl(NO_ADMIN, folder=region.folder, ask=lambda _: Secret("typed"))
     out = Output(stdout=sys.stdout, stderr=sys.stderr, environ={})
-    session = Session(out=out, environ={}, areas=AREAS, age=lambda: 0.0, connect=lambda *_: connection)
+    session = Session(out=out, environ={}, age=lambda: 0.0, connect=lambda *_: connection)
     session.open_connection(connection.settings)
     (cluster_id,) = region.plane.held
     return connection.logins.secret_for_change(Prompt(PromptKind.PASSWORD, user), cluster_id).reveal()

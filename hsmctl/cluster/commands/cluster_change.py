@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import click
 
+from hsmctl.app import plans
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.time_limit import seconds_left
@@ -279,7 +280,7 @@ def scale(
             scaling = hsms.plan_scale(selected, wanted, waivers)
         else:
             scaling = session.connection.use(ParkingPlans).plan(selected, waivers)
-        return session.areas.with_guards(session.connection, scaling, waivers)
+        return plans.with_guards(session.connection, scaling, waivers)
 
     return run_change(session, options, plan)
 

@@ -10,6 +10,7 @@ from datetime import timedelta
 
 import click
 
+from hsmctl.app import plans
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
@@ -95,7 +96,7 @@ def add_hsms(
             choice = connection.use(HsmZones).choice(selected)
             new_zones = emptiest_zones(selected, count or 1, choice.preferred, choice.blocked, choice.avoided)
         addition = hsms.plan_add(selected, new_zones, waivers, are_named=bool(zones))
-        return session.areas.with_guards(connection, addition, waivers)
+        return plans.with_guards(connection, addition, waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
 
@@ -129,7 +130,7 @@ def remove_hsms(
     def plan() -> Plan:
         connection = session.connection
         removal = connection.use(Hsms).plan_remove(connection.account.cluster_of_hsm(hsms[0], cluster), hsms, waivers)
-        return session.areas.with_guards(connection, removal, waivers)
+        return plans.with_guards(connection, removal, waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
 
@@ -189,9 +190,9 @@ def replace_hsm(
         selected = session.connection.account.cluster_of_hsm(hsm, cluster)
         if repair:
             wait = None if wait_for_copy is None else timedelta(seconds=wait_for_copy)
-            return session.areas.plan_repair(session.connection, selected, hsm, waivers, wait)
+            return plans.plan_repair(session.connection, selected, hsm, waivers, wait)
         replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
-        replacement = session.areas.with_guards(session.connection, replacement, waivers)
+        replacement = plans.with_guards(session.connection, replacement, waivers)
         old_hsm = find_hsm(selected, hsm)
         replacement = _prepare_for_unequal_counts(replacement, selected, old_hsm.hsm_id)
         safety_checks = session.connection.use(SafetyChecks)

@@ -11,6 +11,7 @@ from functools import partial
 
 import click
 
+from hsmctl.app import plans
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
@@ -184,7 +185,7 @@ def up(
     if earlier and connection.use(UpResumption).should_resume(earlier, request):
         session.out.say(f"{earlier.plan.title}: {pluralize(len(earlier.left), 'step')} left")
         confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
-        events = operations.resume(earlier.operation_id, session.areas.playbook(connection, NOUN), confirmed=True)
+        events = operations.resume(earlier.operation_id, plans.playbook_of(connection, NOUN), confirmed=True)
         return _finish(session, earlier.plan, events, None, save=options.save)
     if options.dry_run and session.hand_over is None:
         earlier = connection.use(UpResumption).find_replaced(request)
@@ -193,7 +194,7 @@ def up(
         session.out.say(f"this plan replaces the interrupted operation {earlier.operation_id}")
     # No step is missing, so nothing is confirmed; only the checks run, and new settings are saved or suggested.
     if runs_here and not plan.steps:
-        check_preconditions(operations.with_preconditions(plan, session.areas.playbook(connection, NOUN), earlier))
+        check_preconditions(operations.with_preconditions(plan, plans.playbook_of(connection, NOUN), earlier))
         _abandon_replaced(connection, earlier)
         warnings = (*plan.warnings, *settle_settings(session, plan, save=options.save))
         return _show_result(session, name, plan.target, None, {}, warnings)

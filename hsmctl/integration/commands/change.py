@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from hsmctl.app import plans
 from hsmctl.base.errors import ExitCode
 from hsmctl.change.rules.interlock import BREAK_WAIVER
 from hsmctl.change.rules.plan import Plan
@@ -42,7 +43,7 @@ def plan(session: Session, wanted: IntegrationOptions, allow_break: str) -> int:
     """Show what `integration apply` would do, with every line that it would write."""
     session.check_account()
     planned = _plan_service(session).apply(replace(wanted, verb="plan"))
-    playbook = session.areas.playbook(session.connection, planned.plan.noun)
+    playbook = plans.playbook_of(session.connection, planned.plan.noun)
     checked_plan = session.connection.operations.with_preconditions(planned.plan, playbook)
     checked_plan = checked_plan.with_waivers({BREAK_WAIVER: allow_break})
     document = IntegrationPlanShown(plan=plan_document(checked_plan), files=planned.differences)

@@ -23,6 +23,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import and_more, count_of_total, pluralize, short_label, user_names
 from hsmctl.cli.parameters import Rare
+from hsmctl.cli.parked import end_if_parked
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import wrap_words
 from hsmctl.cli.time_limit import interrupt_after
@@ -538,7 +539,7 @@ def _listing_of_nothing(session: Session, choice: TokenChoice, error: HsmctlErro
     with suppress(HsmctlError):  # the listing's own error is then more useful
         cluster = connection.account.cluster_or_only(choice.cluster)
         if not isinstance(error, UsageError):
-            session.areas.end_if_parked(session, cluster)
+            end_if_parked(session, cluster)
         may_do_without = not (choice.user or isinstance(error, Unreachable))
         if may_do_without and (empty := connection.use(AllKeyListings).without_login(cluster, seconds=choice.seconds)):
             return empty

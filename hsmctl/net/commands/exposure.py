@@ -20,6 +20,7 @@ from hsmctl.base.scale import NagiosState, Scale
 from hsmctl.base.settings.hints import INSTANCE, NAME, set_client
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
+from hsmctl.cli.parked import end_if_parked
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
@@ -127,7 +128,7 @@ def exposure(
     if from_snapshot:
         loaded, members_known = _from_file(net_options)
     else:
-        session.areas.end_if_parked(session, options.resolve_cluster(session, net_options))
+        end_if_parked(session, options.resolve_cluster(session, net_options))
         loaded, members_known = _from_aws(session, net_options)
     inquiry = loaded.inquiry
     registered = Registered(clients=inquiry.clients, hsms=inquiry.hsms)

@@ -23,6 +23,7 @@ from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.settings.hints import INSTANCE, set_client
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.cli.parameters import Completed, Rare
+from hsmctl.cli.parked import end_if_parked
 from hsmctl.cli.session import Session
 from hsmctl.cli.view import View
 from hsmctl.host.rules.probe import PORTS
@@ -255,7 +256,7 @@ def _load_from_aws(session: Session, net_options: NetOptions) -> LoadedInquiry:
     If the cluster is parked, which means kept without HSMs on purpose, the command ends here with nothing to check.
     """
     cluster = resolve_cluster(session, net_options)
-    session.areas.end_if_parked(session, cluster)
+    end_if_parked(session, cluster)
     ends, names = resolve_endpoints(session, cluster, net_options)
     collection = collect_snapshot(session, ends, net_options)
     inquiry = load(collection.document)

@@ -27,6 +27,7 @@ from hsmctl.base.settings.hints import ADD_CLIENT, HOST, add_login, set_client
 from hsmctl.base.text_format import instant, list_names, pluralize
 from hsmctl.base.time_limit import current_limit, seconds_left
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
+from hsmctl.cli.parked import end_if_parked
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table, wrap_words
 from hsmctl.cli.verb import verb
@@ -422,7 +423,7 @@ def _analyze_aws_network(
     parked, which means kept without HSMs on purpose, the command ends here with exit code 0.
     """
     cluster = options.resolve_cluster(session, net_options)
-    session.areas.end_if_parked(session, cluster)
+    end_if_parked(session, cluster)
     if net_options.typed_clients:  # a client that was named need not be one of this cluster
         entries = session.connection.context_of(None).clients
     else:

@@ -12,6 +12,7 @@ import click
 
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
+from hsmctl.cli.parked import end_if_parked
 from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -50,7 +51,7 @@ def capacity(session: Session, cluster: str | None) -> int:
     """
     session.check_account()
     selected_cluster = session.connection.account.cluster_or_only(cluster)
-    session.areas.end_if_parked(session, selected_cluster)
+    end_if_parked(session, selected_cluster)
     limits = session.connection.use(Capacities).read(selected_cluster, seconds_left())
     code = worst(limit.finding for limit in limits).exit_code
     return session.show(

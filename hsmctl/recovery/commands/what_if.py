@@ -15,6 +15,7 @@ from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import UsageError
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
+from hsmctl.cli.parked import end_if_parked
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import MonitoringResult, Page, View
@@ -83,7 +84,7 @@ def what_if(
         outcomes = _simulate_region_loss(session, selected_cluster, seconds_left())
     else:
         # A parked cluster is kept without HSMs on purpose; the command then says so and ends here.
-        session.areas.end_if_parked(session, selected_cluster)
+        end_if_parked(session, selected_cluster)
         outcomes = _simulate_losses(session, selected_cluster, losses(selected_cluster, zone, hsm), via, seconds_left())
     return session.show(
         WHAT_IF, outcomes, region=selected_cluster.region, code=worst(_all_findings(outcomes)).exit_code

@@ -31,10 +31,10 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.output_files import STANDARD_OUTPUT
+from hsmctl.base.redaction import redacted
 from hsmctl.base.settings.loader import config_path
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import TimeLimit, apply_limit, current_limit, end_of_limit, seconds_left
-from hsmctl.cli.logs import redacted
 from hsmctl.cli.parameters import OutputPath, Rare, split_names, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds

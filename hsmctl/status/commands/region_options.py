@@ -13,6 +13,7 @@ from functools import partial
 
 import click
 
+from hsmctl.app.cluster_clients import check_clients
 from hsmctl.base.asking import Asking, asking
 from hsmctl.cli.parameters import ALL, split_names
 from hsmctl.cli.session import Session
@@ -78,7 +79,7 @@ def region_readers(
                 read_statuses = partial(regional_connection.use(StatusChecks).read_statuses, options)
                 if every_check:
                     occasions = Asking.NOTHING if region else Asking.CHECK
-                    read_statuses = _prepare_every_check(session, regional_connection, options, occasions)
+                    read_statuses = _prepare_every_check(regional_connection, options, occasions)
                 read_unfinished = partial(finder.read, options.seconds)
             else:
                 # Calling `tuple` returns no statuses.
@@ -103,7 +104,7 @@ def _count_requests(connection: Connection, count_request: Callable[[RequestQuot
 
 
 def _prepare_every_check(
-    session: Session, connection: Connection, options: StatusOptions, occasions: Asking
+    connection: Connection, options: StatusOptions, occasions: Asking
 ) -> Callable[[], tuple[ClusterStatus, ...]]:
     """Prompt for missing passwords if that is allowed, and return the function that runs `status --all`."""
     from hsmctl.status.every_check import EveryCheck  # a plain status starts without the sync check's modules
@@ -111,7 +112,7 @@ def _prepare_every_check(
     checks = connection.use(EveryCheck)
     with asking(occasions):
         checks.ask_passwords(options)
-    return asking(occasions)(partial(checks.read_statuses, options, session.areas.check_clients))
+    return asking(occasions)(partial(checks.read_statuses, options, check_clients))
 
 
 def _region_names(connection: Connection, regions: str | None) -> Sequence[str]:

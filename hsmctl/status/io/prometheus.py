@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.output_files import STANDARD_OUTPUT, FileKind, write_output
+from hsmctl.base.redaction import redacted
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
-from hsmctl.cli.logs import redacted
 from hsmctl.status.probes import WAITING, Probes
 from hsmctl.status.rules.metrics import MetricFamily, add_file_label
 

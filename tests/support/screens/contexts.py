@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 from pathlib import Path
 
-from hsmctl.app.areas import AREAS
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings import Settings
 from hsmctl.cli.output import Output
@@ -31,7 +30,6 @@ def configured(folder: Path, *connections: Connection) -> OtherContexts:
     command = Session(
         out=Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={}),
         environ={"HSMCTL_CONFIG": str(file), "HSMCTL_STATE_HOME": str(folder), "HSMCTL_LAB_HOME": str(folder / "lab")},
-        areas=AREAS,
         age=lambda: 0.0,
         connect=connect,
     )

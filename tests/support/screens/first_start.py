@@ -10,7 +10,6 @@ from pathlib import Path
 from support.screens.stage import Stage
 from support.world import World
 
-from hsmctl.app.areas import AREAS
 from hsmctl.cli.output import Output
 from hsmctl.cli.session import Session
 from hsmctl.screens.first_start import FirstStartApp
@@ -40,7 +39,6 @@ async def first_start(home: Path, world: World, size: tuple[int, int] = (80, 24)
     command = Session(
         out=Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={}),
         environ=environ,
-        areas=AREAS,
         age=lambda: 0.0,
         connect=lambda settings, _: world.hsmctl(settings.context, folder=settings.state_folder),
     )

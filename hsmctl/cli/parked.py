@@ -15,7 +15,6 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
 from hsmctl.cli.session import Session
 from hsmctl.cli.view import MonitoringResult, View
-from hsmctl.cluster.parked import ParkedClusters
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,6 +27,10 @@ class ParkedCluster:
 
 def end_if_parked(session: Session, cluster: Cluster) -> None:
     """If the cluster is parked, print that nothing was checked and exit with code 0; else do nothing."""
+    if cluster.active_hsms:
+        return
+    from hsmctl.cluster.parked import ParkedClusters  # loads slowly
+
     parking = session.connection.use(ParkedClusters).parking(cluster)
     if parking is None:
         return
