@@ -16,6 +16,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from typing_extensions import override
+
 from hsmctl.base.errors import Denied, HsmctlError, Partial, file_errors
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings import Context, Settings
@@ -25,7 +27,8 @@ from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.settings.keys import parse_key
 from hsmctl.base.settings.loader import LAB, config_path, config_text, context_from
 from hsmctl.base.settings.typed import typed_value
-from hsmctl.change.playbook import Playbook, Runner
+from hsmctl.change.action import Action, served_by
+from hsmctl.change.playbook import Playbook
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS, NewSettings
@@ -81,6 +84,28 @@ class SavedContext(Inputs):
             file.unset(self.context, name)
 
 
+@dataclass(frozen=True, kw_only=True)
+class SaveSettings(Action[Callable[[NewSettings], None]]):
+    """Writes the `NewSettings` among its inputs, and passes them to its service, which applies them in this process."""
+
+    action = SAVE_SETTINGS
+    effect = Effect.WAIT
+    impact = Impact.NONE
+
+    target: SavedContext
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield f"writing {self.target.file}"
+        if new := NewSettings.of(self.planned.inputs):
+            try:
+                self.target.save(new)
+            except HsmctlError as error:
+                return {_NOT_SAVED: str(error)}
+            self.service(new)
+        return {}
+
+
 def with_save_step(plan: Plan, target: SavedContext) -> Plan:
     """Return the plan with a step that saves its settings.
 
@@ -92,12 +117,8 @@ def with_save_step(plan: Plan, target: SavedContext) -> Plan:
     if plan.settings is None or not plan.steps:
         return with_save_advice(plan)
     target.check(plan.settings)
-    step = Step(
-        action=SAVE_SETTINGS,
-        says=f"{plan.settings.action} {target.context}",
-        effect=Effect.WAIT,
-        inputs=target.stored() | plan.settings.stored(),
-    )
+    step = SaveSettings(target=target).step(f"{plan.settings.action} {target.context}")
+    step = replace(step, inputs={**step.inputs, **plan.settings.stored()})
     if plan.settings.removes or plan.settings.new_section_name:
         return replace(plan, steps=(*plan.steps, step))
     return replace(plan, steps=(*plan.steps[:-1], step, plan.steps[-1]))
@@ -111,7 +132,7 @@ def with_save_advice(plan: Plan) -> Plan:
 
 
 def saving_playbook(playbook: Playbook, use: Callable[[NewSettings], None]) -> Playbook:
-    """Return the playbook extended by a runner for the step that saves settings.
+    """Return the playbook extended by the step that saves settings.
 
     A failure to save is kept as a step result, so that the remaining steps still run; `check_result` then raises
     Partial with the command that saves the settings.
@@ -119,17 +140,6 @@ def saving_playbook(playbook: Playbook, use: Callable[[NewSettings], None]) -> P
     Args:
         use: Is called with the settings once they are saved, so that the running process can apply them.
     """
-
-    def save(step: Step, _: StepResults) -> Wait[StepResults]:
-        target = SavedContext.of(step.inputs)
-        yield f"writing {target.file}"
-        if new := NewSettings.of(step.inputs):
-            try:
-                target.save(new)
-            except HsmctlError as error:
-                return {_NOT_SAVED: str(error)}
-            use(new)
-        return {}
 
     def check_result(plan: Plan, results: StepResults) -> None:
         playbook.check_result(plan, results)
@@ -139,7 +149,7 @@ def saving_playbook(playbook: Playbook, use: Callable[[NewSettings], None]) -> P
 
     return replace(
         playbook,
-        runners={**playbook.runners, SAVE_SETTINGS: Runner(save, impact=Impact.NONE)},
+        actions={**playbook.actions, **served_by(use, SaveSettings)},
         check_result=check_result,
     )
 

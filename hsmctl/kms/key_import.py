@@ -1,7 +1,6 @@
 """Imports a key from an HSM or another PKCS#11 token into AWS KMS, for `kms key import`.
 
-The token wraps the key with a public key from KMS, so hsmctl never sees its value. `KmsImport` builds the plan, and
-provides the runners that perform its steps once the operator has confirmed.
+The token wraps the key with a public key from KMS, so hsmctl never sees its value. `KmsImport` builds the plan.
 
 A secret key is wrapped with RSA-OAEP. A private key is too long for that: it is wrapped with a temporary AES key, and
 that key with RSA-OAEP, which is the format that KMS calls RSA_AES_KEY_WRAP.
@@ -14,26 +13,27 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
 
+from typing_extensions import override
+
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import instant
 from hsmctl.base.time_limit import seconds_left
-from hsmctl.change.operations import Runner
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
 from hsmctl.kms.expiry_notes import ExpiryNotes
 from hsmctl.kms.io.keys import AwsKmsKeys, ImportParameters
-from hsmctl.kms.keys import KEY_ID, STALE_ANSWER_TIMEOUT, KmsKeys, check_state, key_id_of, wait_step
+from hsmctl.kms.keys import KEY_ID, STALE_ANSWER_TIMEOUT, KmsKeys, KmsKeyStep, check_state, wait_step
 from hsmctl.kms.rules.actions import KmsAction
 from hsmctl.kms.rules.importable import can_be_wrapped, check_expiry, key_spec, key_usage
-from hsmctl.kms.rules.key import SYMMETRIC, KmsKey, KmsKeyInputs, KmsKeyState, KmsOrigin, NewKmsKey
-from hsmctl.kms.stores import repeat
+from hsmctl.kms.rules.key import SYMMETRIC, KmsKey, KmsKeyState, KmsOrigin, NewKmsKey
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import pair_of
 from hsmctl.token.rules.key import Key, ObjectClass
@@ -77,32 +77,8 @@ class ImportSource:
         return f"{'RSAES_OAEP' if secret else 'RSA_AES_KEY_WRAP'}_SHA_{self.hash.removeprefix('sha')}"
 
 
-@dataclass(frozen=True, kw_only=True)
-class ImportInputs(KmsKeyInputs):
-    """The stored inputs of the import step. The source key and its token add further inputs of their own."""
-
-    algorithm: str
-    hash: str
-    expires: str
-    """When KMS deletes the material, in ISO 8601; empty for never."""
-    on: str
-    """The name of the token that holds the key."""
-    realm: str
-    """The id of the token's cluster; empty if it has none. Journals store it under this name."""
-    kms_alias: str = ""
-    """The alias of the KMS key; empty if it has none, or an earlier release made the plan."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class PublicKeyInputs(KmsKeyInputs):
-    """The stored inputs of the step that checks the public key in KMS after the import."""
-
-    public: str
-    """The expected public key, as DER in hex."""
-
-
 class KmsImport(Service):
-    """Plans the import of a key into KMS, and runs its steps."""
+    """Plans the import of a key into KMS."""
 
     def source(self, replicas: Sequence[Replica], name: KeyName, seconds: float) -> ImportSource:
         """Find the secret or private key with this name; raise Conflict if there is none that KMS can import.
@@ -118,7 +94,7 @@ class KmsImport(Service):
             key_spec(key)
             hash_name = oaep_hash(token.objects.describe())
             public = self._read_public_key(token, key)
-            inputs = self._planned_tokens.inputs(replica, token)
+            inputs = self.use(PlannedTokens).inputs(replica, token)
             return ImportSource(replica=replica, key=key, hash=hash_name, public=public, token=inputs)
 
         return self.connection.token_opener.read(replicas, seconds, read_source)
@@ -152,17 +128,6 @@ class KmsImport(Service):
         steps = _import_steps(source, expires, target.arn, next(iter(target.aliases), ""))
         return self._build_plan(source, target.name, target.key_id, steps, expires)
 
-    def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each action. An interrupted import is repeated, as KMS accepts the same material."""
-        return {
-            KmsAction.IMPORT_KMS_KEY: Runner(self._run_import, repeat, uses=token_uses, impact=Impact.NONE),
-            KmsAction.CHECK_KMS_KEY: Runner(self._verify_public_key, impact=Impact.NONE),
-        }
-
-    @property
-    def _planned_tokens(self) -> PlannedTokens:
-        return self.use(PlannedTokens)
-
     def _build_plan(
         self, source: ImportSource, target_name: str, subject: str, steps: tuple[Step, ...], expires: datetime | None
     ) -> Plan:
@@ -193,31 +158,56 @@ class KmsImport(Service):
             return KeyFormats().encode_public_object(candidates[0], token.objects.values(candidates[0]), "der")
         return b""
 
-    def _run_import(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+
+@dataclass(frozen=True, kw_only=True)
+class ImportKey(KmsKeyStep):
+    """Imports a key, which can be repeated, as KMS accepts the same material. The key and its token add inputs."""
+
+    action = KmsAction.IMPORT_KMS_KEY
+    permissions = ("kms:GetParametersForImport", "kms:ImportKeyMaterial")
+    impact = Impact.NONE
+    is_repeatable = True
+
+    algorithm: str
+    hash: str
+    expires: str
+    """When KMS deletes the material, in ISO 8601; empty for never."""
+    on: str
+    """The name of the token that holds the key."""
+    realm: str
+    """The id of the token's cluster; empty if it has none. Journals store it under this name."""
+    kms_alias: str = ""
+    """The alias of the KMS key; empty if it has none, or an earlier release made the plan."""
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return token_uses(self.planned, results)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Get a wrapping key from KMS, wrap the key on its token, upload it, and note its source in the journal."""
-        key_id = key_id_of(step, earlier_results)
-        inputs = ImportInputs.of(step.inputs)
-        key = key_of_inputs(step.inputs)
-        kms = self.use(AwsKmsKeys)
-        when_visible = self.use(KmsKeys).retry_until_visible
-        parameters = yield from when_visible(
-            partial(kms.import_parameters, algorithm=inputs.algorithm), step, earlier_results
-        )
-        yield f"wrapping the key on {inputs.on}"
-        with self._planned_tokens.open_token(step.inputs, inputs.realm, seconds_left()) as (replica, token):
-            wrapped = self._wrap_key(replica, token, _find_planned_key(token, key), parameters, inputs.hash)
-        expires = datetime.fromisoformat(inputs.expires) if inputs.expires else None
+        key_id = self._key_id(results)
+        key = key_of_inputs(self.planned.inputs)
+        kms = self.service.use(AwsKmsKeys)
+        parameters = yield from self._when_visible(partial(kms.import_parameters, algorithm=self.algorithm), results)
+        yield f"wrapping the key on {self.on}"
+        with self.service.use(PlannedTokens).open_token(self.planned.inputs, self.realm, seconds_left()) as (
+            replica,
+            token,
+        ):
+            wrapped = self._wrap_key(replica, token, _find_planned_key(token, key), parameters, self.hash)
+        expires = datetime.fromisoformat(self.expires) if self.expires else None
         send = partial(kms.import_material, token=parameters.token, wrapped=wrapped, expires=expires)
-        yield from when_visible(send, step, earlier_results)
+        yield from self._when_visible(send, results)
         plain_id = key_id.rpartition("/")[2]
-        self.journal.append(IMPORT_RECORD, {**key_inputs(key), KEY_ID: plain_id, "source_cluster": inputs.realm})
-        ends = (yield from self._read_expiry(key_id, expires)) if inputs.kms_key_id else expires
-        name = inputs.kms_alias or plain_id
-        self.use(ExpiryNotes).note_import(plain_id, name, ends, uri_of(key.identity), inputs.realm)
-        results = {"expires": instant(ends) if ends else "never"}
+        self.service.journal.append(IMPORT_RECORD, {**key_inputs(key), KEY_ID: plain_id, "source_cluster": self.realm})
+        ends = (yield from self._read_expiry(key_id, expires)) if self.kms_key_id else expires
+        name = self.kms_alias or plain_id
+        self.service.use(ExpiryNotes).note_import(plain_id, name, ends, uri_of(key.identity), self.realm)
+        outcome = {"expires": instant(ends) if ends else "never"}
         if _is_earlier(ends, expires):
-            results["other_material"] = "the KMS key stops working then, unless you renew its other material too"
-        return results
+            outcome["other_material"] = "the KMS key stops working then, unless you renew its other material too"
+        return outcome
 
     def _read_expiry(self, key_id: str, sent: datetime | None) -> Wait[datetime | None]:
         """Return when an existing KMS key stops working, after an import with the expiry `sent`.
@@ -225,19 +215,19 @@ class KmsImport(Service):
         A key that was rotated has several materials, and KMS shows the earliest expiry. For some seconds it may also
         still show the one from before the import.
         """
-        deadline = self.clock.monotonic() + STALE_ANSWER_TIMEOUT.total_seconds()
-        while (key := self.use(AwsKmsKeys).describe(key_id)) and _is_earlier(key.expires, sent):
-            if self.clock.monotonic() >= deadline:
+        deadline = self.service.clock.monotonic() + STALE_ANSWER_TIMEOUT.total_seconds()
+        while (key := self.service.use(AwsKmsKeys).describe(key_id)) and _is_earlier(key.expires, sent):
+            if self.service.clock.monotonic() >= deadline:
                 return key.expires
             yield "waiting until KMS shows the new expiry"
-            self.clock.sleep(self.connection.poll_interval)
+            self.service.clock.sleep(self.service.connection.poll_interval)
         return sent
 
     def _wrap_key(
         self, replica: Replica, token: Token, key: Key, parameters: ImportParameters, hash_name: str
     ) -> bytes:
         """Wrap the key for KMS. The temporary keys on the token are deleted, as are those of an interrupted run."""
-        transport = self.use(TransportKeys)
+        transport = self.service.use(TransportKeys)
         oaep = Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
         transport.delete_leftovers(replica, token)
         with transport.temporary(replica, token) as name:
@@ -251,12 +241,24 @@ class KmsImport(Service):
             aes_mechanism = aes_key_wrap(token.objects.describe())
             return token.uses.wrap(wrapping_key, aes_key, oaep).data + token.uses.wrap(aes_key, key, aes_mechanism).data
 
-    def _verify_public_key(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        key_id = key_id_of(step, earlier_results)
-        public = yield from self.use(KmsKeys).retry_until_visible(
-            self.use(AwsKmsKeys).public_key, step, earlier_results
-        )
-        if public.hex() != PublicKeyInputs.of(step.inputs).public:
+
+@dataclass(frozen=True, kw_only=True)
+class CheckPublicKey(KmsKeyStep):
+    """Checks the public key in KMS after the import."""
+
+    action = KmsAction.CHECK_KMS_KEY
+    effect = Effect.WAIT
+    permissions = ("kms:GetPublicKey",)
+    impact = Impact.NONE
+
+    public: str
+    """The expected public key, as DER in hex."""
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        key_id = self._key_id(results)
+        public = yield from self._when_visible(self.service.use(AwsKmsKeys).public_key, results)
+        if public.hex() != self.public:
             why = "its public key differs from the one in the source with the same label and id"
             raise OperationFailed(
                 f"KMS key {key_id}",
@@ -273,7 +275,7 @@ def _import_steps(source: ImportSource, expires: datetime | None, key_id: str | 
         key_id: The ARN of the target; None if an earlier step creates it.
     """
     replica = source.replica
-    import_inputs = ImportInputs(
+    importing = ImportKey(
         kms_key_id=key_id,
         algorithm=source.algorithm,
         hash=source.hash,
@@ -282,18 +284,10 @@ def _import_steps(source: ImportSource, expires: datetime | None, key_id: str | 
         realm=replica.cluster_id or "",
         kms_alias=alias,
     )
-    import_step = Step(
-        action=KmsAction.IMPORT_KMS_KEY,
-        says=f"wrap {source.key.identity} on {replica.name} ({source.algorithm}) and import it",
-        inputs={**key_inputs(source.key), **import_inputs.stored(), **source.token},
-        permissions=("kms:GetParametersForImport", "kms:ImportKeyMaterial"),
-    )
-    check_step = Step(
-        action=KmsAction.CHECK_KMS_KEY,
-        says="check that KMS has the same public key",
-        effect=Effect.WAIT,
-        inputs=PublicKeyInputs(kms_key_id=key_id, public=source.public.hex()).stored(),
-        permissions=("kms:GetPublicKey",),
+    import_step = importing.step(f"wrap {source.key.identity} on {replica.name} ({source.algorithm}) and import it")
+    import_step = replace(import_step, inputs={**key_inputs(source.key), **import_step.inputs, **source.token})
+    check_step = CheckPublicKey(kms_key_id=key_id, public=source.public.hex()).step(
+        "check that KMS has the same public key"
     )
     return import_step, wait_step(KmsKeyState.ENABLED, key_id), *((check_step,) if source.public else ())
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from hsmctl.change.action import served_by
 from hsmctl.change.operations import Playbook
 from hsmctl.connection import Service
-from hsmctl.kms.key_import import KmsImport
+from hsmctl.kms.key_import import CheckPublicKey, ImportKey
 from hsmctl.kms.keys import KmsKeys
 from hsmctl.kms.rules.store import STATE_CHECK
 from hsmctl.kms.stores import KeyStores
@@ -19,7 +20,6 @@ class KmsSteps(Service):
         keys = self.use(KmsKeys)
 
         return Playbook(
-            {**keys.runners(), **self.use(KmsImport).runners()},
-            {**keys.readers(), STATE_CHECK: stores.read_state},
-            stores.actions(),
+            actions={**stores.actions(), **keys.actions(), **served_by(keys, ImportKey, CheckPublicKey)},
+            readers={**keys.readers(), STATE_CHECK: stores.read_state},
         )

@@ -561,7 +561,3 @@ def last_error(store: KeyStore, journal: Journal) -> str:
 def _record_error(journal: Journal, store_id: str, code: str) -> None:
     """Note the key store's ConnectionErrorCode in the journal for `last_error`; an empty code clears it."""
     journal.append(_ERROR_RECORD, {"store": store_id, "code": code})
-
-
-def repeat(_: Step, __: StepResults) -> None:
-    """Report a step as not done, so that it runs again; this is for steps that can be repeated without harm."""

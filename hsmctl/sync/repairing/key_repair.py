@@ -11,23 +11,27 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
 from getpass import getuser
 from typing import TYPE_CHECKING
+
+from typing_extensions import override
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import AlreadyExists, Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
-from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.action import Action, served_by
+from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.impact import Impact, finish_by_sync_check
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
+from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, crypto_user_uses
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
@@ -68,7 +72,7 @@ class KeyNotEverywhere(Conflict):
 
 
 @dataclass(frozen=True, kw_only=True)
-class _ClusterInputs(Inputs):
+class OwnerAccess(Inputs):
     """The inputs that every step stores in the journal: where to log in, and as whom."""
 
     cluster_id: str
@@ -78,59 +82,13 @@ class _ClusterInputs(Inputs):
     """The owner of the key, if it is not the context's user."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class _KeyInputs(_ClusterInputs):
-    reference: str
-    """The key reference of cloudhsm-cli, such as `0x00000000001a2b3c`."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class _AttributeInputs(_KeyInputs):
-    name: str
-    """The name of the attribute to set."""
-    value: str
-
-
-@dataclass(frozen=True, kw_only=True)
-class _SharingInputs(_KeyInputs):
-    user: str
-    shared: str
-    """`yes`, or empty to stop sharing."""
-
-
 class KeyRepair(Service):
     """Plans and runs repairs of keys on clusters."""
 
     def playbook(self) -> Playbook:
-        """Return the runner of each kind of step. Every step can safely be repeated after a crash."""
-        # A runner's second function tells after a crash whether the step happened; None runs it again.
-        runners: dict[str, Runner] = {
-            RepairAction.HOLD: Runner(
-                self._set_hold, self._existing_hold, impact=Impact.NONE, checks=self._check_key_again
-            ),
-            RepairAction.SET_ATTRIBUTE: Runner(
-                self._set_attribute, lambda _, __: None, impact=_attribute_impact, checks=self._check_key_again
-            ),
-            RepairAction.SHARE_KEY: Runner(
-                self._set_sharing, lambda _, __: None, impact=Impact.THROUGH_CLI, checks=self._check_key_again
-            ),
-            RepairAction.CHECK_KEY: Runner(self._verify_repair, impact=Impact.NONE),
-        }
-        runners = {
-            action: replace(runner, uses=crypto_user_uses, secrets=self._secrets, to_finish=finish_by_sync_check)
-            for action, runner in runners.items()
-        }
-        return Playbook(runners, check_result=_report_differences)
-
-    def _check_key_again(self, _: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
-        inputs = _KeyInputs.of(operation.plan.steps[-1].inputs)
-        access = AdminAccess(cluster_id=inputs.cluster_id, host=inputs.host)
-        cluster = self.account.cluster(inputs.cluster_id)
-        key = self._repairable_key(cluster, access, inputs.reference, inputs.crypto_user)
-        if _is_settled_otherwise(key, operation.plan.steps[-2]):
-            why = "the HSMs agree now, and this repair would change all of them"
-            raise Conflict(_key_title(key), why, Command("sync check", cluster=inputs.cluster_id))
-        return ()
+        """Return the kinds of step. Each can safely be repeated after a crash."""
+        actions = served_by(self, HoldCluster, SetAttribute, SetSharing, CheckKey)
+        return Playbook(actions=actions, check_result=_report_differences)
 
     def plan_attribute(
         self, cluster: Cluster, access: AdminAccess, key: str, name: str, value: str, *, owner: str | None = None
@@ -159,7 +117,7 @@ class KeyRepair(Service):
                 "this attribute cannot be repaired",
                 f"possible values: label=LABEL; id=HEX; {choices}",
             )
-        reported_key = self._repairable_key(cluster, access, key, owner)
+        reported_key = self.repairable_key(cluster, access, key, owner)
         if name not in reported_key.differing:
             current_value = reported_key.attributes.get(name, "no value")
             raise Conflict(
@@ -168,18 +126,12 @@ class KeyRepair(Service):
                 Command("key set", Blank("KEY"), Blank("NAME=VALUE"), cluster=SAME_CLUSTER),
             )
         says = f"set {name} of {_key_title(reported_key)} to {value} on every HSM"
-        inputs = _AttributeInputs(
-            cluster_id=access.cluster_id,
-            host=access.host,
-            crypto_user=owner,
-            reference=reported_key.reference,
-            name=name,
-            value=value,
-        )
+        owner_access = OwnerAccess(cluster_id=access.cluster_id, host=access.host, crypto_user=owner)
+        setting = SetAttribute(access=owner_access, reference=reported_key.reference, name=name, value=value)
         if name in _NAME_CHECKS:
-            with self._session(inputs) as session:
-                _NAME_CHECKS[name](session, inputs)
-        step = Step(action=RepairAction.SET_ATTRIBUTE, says=says, effect=Effect.CHANGE, inputs=inputs.stored())
+            with self.session(owner_access) as session:
+                _NAME_CHECKS[name](session, setting)
+        step = setting.step(says)
         return self._build_plan(cluster, access, reported_key, step, owner)
 
     def plan_sharing(
@@ -191,7 +143,7 @@ class KeyRepair(Service):
         Conflict, are those of `plan_attribute`.
         """
         user = check_name(user)
-        reported_key = self._repairable_key(cluster, access, key, owner)
+        reported_key = self.repairable_key(cluster, access, key, owner)
         # `shared` has each user's coverage: `full` if the key is shared with the user on every HSM.
         if reported_key.shared.get(user) == UNKNOWN:
             raise not_reported(f"sharing {_key_title(reported_key)} with {user}", "whether the HSMs agree")
@@ -204,32 +156,28 @@ class KeyRepair(Service):
             )
         verb = "share" if shared else "stop sharing"
         says = f"{verb} {_key_title(reported_key)} with {user} on every HSM"
-        inputs = _SharingInputs(
-            cluster_id=access.cluster_id,
-            host=access.host,
-            crypto_user=owner,
-            reference=reported_key.reference,
-            user=user,
-            shared="yes" if shared else "",
+        owner_access = OwnerAccess(cluster_id=access.cluster_id, host=access.host, crypto_user=owner)
+        sharing_change = SetSharing(
+            access=owner_access, reference=reported_key.reference, user=user, shared="yes" if shared else ""
         )
-        step = Step(action=RepairAction.SHARE_KEY, says=says, effect=Effect.CHANGE, inputs=inputs.stored())
+        step = sharing_change.step(says)
         return self._build_plan(cluster, access, reported_key, step, owner)
 
-    def _repairable_key(self, cluster: Cluster, access: AdminAccess, key: str, owner: str | None) -> ReportedKey:
+    def repairable_key(self, cluster: Cluster, access: AdminAccess, key: str, owner: str | None) -> ReportedKey:
         """Return cloudhsm-cli's report of the one key with this label or key reference, if it can be repaired.
 
         Raises Conflict if there is none or several, if it is another user's, or if changing it needs quorum approvals.
         Raises KeyNotEverywhere if it is not on every connected HSM.
         """
         filter_name = "key-reference" if key.startswith("0x") else "label"
-        inputs = _ClusterInputs(cluster_id=access.cluster_id, host=access.host, crypto_user=owner)
-        with self._session(inputs) as session:
+        inputs = OwnerAccess(cluster_id=access.cluster_id, host=access.host, crypto_user=owner)
+        with self.session(inputs) as session:
             keys, _ = session.keys({filter_name: key})
         if len(keys) != 1:
             references = ", ".join(match.reference for match in keys) or "none"
             raise Conflict(
                 f"key {key}",
-                f"user {self._login(inputs).user} sees {references}",
+                f"user {self.login(inputs).user} sees {references}",
                 "name the key by its reference, 0x…, and its owner with --crypto-user",
             )
         (reported_key,) = keys
@@ -241,7 +189,7 @@ class KeyRepair(Service):
             raise KeyNotEverywhere(
                 _key_title(reported_key), why, hint, self._steps_for_missing(cluster, access, reported_key)
             )
-        if reported_key.owners and self._login(inputs).user.lower() not in reported_key.owners:
+        if reported_key.owners and self.login(inputs).user.lower() not in reported_key.owners:
             why = "only its owner can repair it"
             raise Conflict(_key_title(reported_key), why, f"add --crypto-user {reported_key.owner}")
         # The approvals needed to change the key; None if the HSMs disagree or give no number.
@@ -262,80 +210,21 @@ class KeyRepair(Service):
         report = self.use(EvidenceChecks).check(cluster, frozenset(EvidenceLevel), access.host or None)
         return next((finding.steps for finding in report.findings if key.reference in finding.references), ())
 
-    def _set_hold(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield "no HSM can be removed until you release the hold"
-        with suppress(AlreadyExists):
-            self.use(ClusterHolds).put(_ClusterInputs.of(step.inputs).cluster_id, _HOLD_REASON)
-        return {"hold": _HOLD_REASON}
-
-    def _existing_hold(self, step: Step, _: StepResults) -> StepResults | None:
-        """Return the result of the hold step if the cluster is on hold already; None if the step must run."""
-        if self._is_on_hold(_ClusterInputs.of(step.inputs).cluster_id):
-            return {"hold": _HOLD_REASON}
-        return None
-
-    def _is_on_hold(self, cluster_id: str) -> bool:
+    def is_on_hold(self, cluster_id: str) -> bool:
+        """Return whether the cluster has a hold already."""
         return not self.use(ClusterHolds).needs_hold(cluster_id)
 
-    def _set_attribute(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        inputs = _AttributeInputs.of(step.inputs)
-        yield f"logging in as {self._login(inputs).user}"
-        with self._session(inputs) as session:
-            if inputs.name in _NAME_CHECKS:
-                _NAME_CHECKS[inputs.name](session, inputs)
-            session.set_attribute(inputs.reference, inputs.name, inputs.value)
-        return {}
-
-    def _set_sharing(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        inputs = _SharingInputs.of(step.inputs)
-        yield f"logging in as {self._login(inputs).user}"
-        with self._session(inputs) as session:
-            if inputs.shared:
-                session.share_key(inputs.reference, inputs.user)
-            else:
-                session.unshare_key(inputs.reference, inputs.user)
-        return {}
-
-    def _verify_repair(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Compare the key on all HSMs. The result names the attributes and users about which they still disagree."""
-        inputs = _KeyInputs.of(step.inputs)
-        yield "comparing the HSMs"
-        with self._session(inputs) as session:
-            keys, _total = session.keys({"key-reference": inputs.reference})
-        results: dict[str, str] = {"key": inputs.reference}
-        if not keys or keys[0].coverage != FULL:
-            return {**results, _STILL_DIFFERENT: "the key was not found on every HSM"}
-        key = keys[0]
-        users = [user for user, coverage in {**key.owners, **key.shared}.items() if is_uneven(coverage)]
-        if disagreements := [*key.differing, *users]:
-            return {**results, _STILL_DIFFERENT: ", ".join(disagreements)}
-        hold = self.connection.holds.of(inputs.cluster_id)
-        if hold and (hold.reason == _HOLD_REASON or hold.set_by == getuser()):
-            options = {"--reason": Blank("TEXT")}
-            results["release"] = Command("sync hold release", cluster=inputs.cluster_id, options=options)
-        return results
-
-    def _secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
-        """Yield the owner's password as a secret that the step needs: how to read it, and how to test it."""
-        inputs = _ClusterInputs.of(step.inputs)
-
-        def log_in() -> None:
-            with self._session(inputs):
-                pass
-
-        yield StepSecret(read=partial(self._login, inputs), test=log_in)
-
     @contextmanager
-    def _session(self, inputs: _ClusterInputs) -> Iterator[CliSession]:
+    def session(self, inputs: OwnerAccess) -> Iterator[CliSession]:
         """Open a session of the key's owner on a client host."""
-        login = self._login(inputs)
+        login = self.login(inputs)
         with (
             self.connection.console.open(inputs.cluster_id, inputs.host or None) as console,
             console.login(login, Role.CRYPTO_USER) as session,
         ):
             yield session
 
-    def _login(self, inputs: _ClusterInputs) -> Login:
+    def login(self, inputs: OwnerAccess) -> Login:
         """Return the login of the key's owner: the user in the inputs, or else the context's crypto user."""
         logins = self.connection.logins
         user = inputs.crypto_user or logins.find(inputs.cluster_id).user
@@ -348,22 +237,11 @@ class KeyRepair(Service):
         self, cluster: Cluster, access: AdminAccess, key: ReportedKey, repair: Step, owner: str | None
     ) -> Plan:
         """Build the plan around the repair step: a hold before it unless there is one, and a check after it."""
-        hold = Step(
-            action=RepairAction.HOLD,
-            says=f"put {cluster.cluster_id} on hold to block deletions",
-            effect=Effect.CHANGE,
-            inputs=_ClusterInputs(cluster_id=access.cluster_id, host=access.host, crypto_user=owner).stored(),
-        )
-        check = Step(
-            action=RepairAction.CHECK_KEY,
-            says="check that all HSMs have the same values",
-            effect=Effect.WAIT,
-            inputs=_KeyInputs(
-                cluster_id=access.cluster_id, host=access.host, crypto_user=owner, reference=key.reference
-            ).stored(),
-        )
+        owner_access = OwnerAccess(cluster_id=access.cluster_id, host=access.host, crypto_user=owner)
+        hold = HoldCluster(access=owner_access).step(f"put {cluster.cluster_id} on hold to block deletions")
+        check = CheckKey(access=owner_access, reference=key.reference).step("check that all HSMs have the same values")
         steps = [repair, check]
-        if not self._is_on_hold(cluster.cluster_id):
+        if not self.is_on_hold(cluster.cluster_id):
             steps.insert(0, hold)
         return Plan(
             title=f"repair {_key_title(key)}",
@@ -377,23 +255,160 @@ class KeyRepair(Service):
         )
 
 
+@dataclass(frozen=True, kw_only=True)
+class _RepairStep(Action[KeyRepair]):
+    """A step of a repair."""
+
+    access: OwnerAccess
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return crypto_user_uses(self.planned, results)
+
+    @override
+    def secrets(self, operation: Operation) -> Iterator[StepSecret]:
+        """Yield the owner's password as a secret that the step needs: how to read it, and how to test it."""
+
+        def log_in() -> None:
+            with self.service.session(self.access):
+                pass
+
+        yield StepSecret(read=partial(self.service.login, self.access), test=log_in)
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return finish_by_sync_check(self.planned, plan)
+
+
+class _RepairChange(_RepairStep):
+    """A step that changes something, and so first reads the key again."""
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        reference = CheckKey.of(operation.plan.steps[-1].inputs).reference
+        access = AdminAccess(cluster_id=self.access.cluster_id, host=self.access.host)
+        cluster = self.service.account.cluster(self.access.cluster_id)
+        key = self.service.repairable_key(cluster, access, reference, self.access.crypto_user)
+        if _is_settled_otherwise(key, operation.plan.steps[-2]):
+            why = "the HSMs agree now, and this repair would change all of them"
+            raise Conflict(_key_title(key), why, Command("sync check", cluster=self.access.cluster_id))
+        return ()
+
+
+class HoldCluster(_RepairChange):
+    """Puts the cluster on hold."""
+
+    action = RepairAction.HOLD
+    impact = Impact.NONE
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield "no HSM can be removed until you release the hold"
+        with suppress(AlreadyExists):
+            self.service.use(ClusterHolds).put(self.access.cluster_id, _HOLD_REASON)
+        return {"hold": _HOLD_REASON}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        if self.service.is_on_hold(self.access.cluster_id):
+            return {"hold": _HOLD_REASON}
+        return None
+
+
+@dataclass(frozen=True, kw_only=True)
+class SetAttribute(_RepairChange):
+    """Sets one attribute of a key on every HSM."""
+
+    action = RepairAction.SET_ATTRIBUTE
+    is_repeatable = True
+
+    reference: str
+    """The key reference of cloudhsm-cli, such as `0x00000000001a2b3c`."""
+    name: str
+    value: str
+
+    @property
+    @override
+    def impact(self) -> Impact:
+        """An attribute with only one possible value can never get the other back."""
+        if len(REPAIRABLE.get(self.name, ())) == 1:
+            return Impact.THROUGH_CLI | Impact.FINAL
+        return Impact.THROUGH_CLI
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield f"logging in as {self.service.login(self.access).user}"
+        with self.service.session(self.access) as session:
+            if self.name in _NAME_CHECKS:
+                _NAME_CHECKS[self.name](session, self)
+            session.set_attribute(self.reference, self.name, self.value)
+        return {}
+
+
+@dataclass(frozen=True, kw_only=True)
+class SetSharing(_RepairChange):
+    """Shares a key with a user on every HSM, or on none."""
+
+    action = RepairAction.SHARE_KEY
+    impact = Impact.THROUGH_CLI
+    is_repeatable = True
+
+    reference: str
+    user: str
+    shared: str
+    """`yes`, or empty to stop sharing."""
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield f"logging in as {self.service.login(self.access).user}"
+        with self.service.session(self.access) as session:
+            if self.shared:
+                session.share_key(self.reference, self.user)
+            else:
+                session.unshare_key(self.reference, self.user)
+        return {}
+
+
+@dataclass(frozen=True, kw_only=True)
+class CheckKey(_RepairStep):
+    """Checks the result of a repair."""
+
+    action = RepairAction.CHECK_KEY
+    effect = Effect.WAIT
+    impact = Impact.NONE
+
+    reference: str
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        """Compare the key on all HSMs. The result names the attributes and users about which they still disagree."""
+        yield "comparing the HSMs"
+        with self.service.session(self.access) as session:
+            keys, _total = session.keys({"key-reference": self.reference})
+        outcome = {"key": self.reference}
+        if not keys or keys[0].coverage != FULL:
+            return {**outcome, _STILL_DIFFERENT: "the key was not found on every HSM"}
+        key = keys[0]
+        users = [user for user, coverage in {**key.owners, **key.shared}.items() if is_uneven(coverage)]
+        if disagreements := [*key.differing, *users]:
+            return {**outcome, _STILL_DIFFERENT: ", ".join(disagreements)}
+        hold = self.service.connection.holds.of(self.access.cluster_id)
+        if hold and (hold.reason == _HOLD_REASON or hold.set_by == getuser()):
+            options = {"--reason": Blank("TEXT")}
+            outcome["release"] = Command("sync hold release", cluster=self.access.cluster_id, options=options)
+        return outcome
+
+
 def _is_settled_otherwise(key: ReportedKey, repair: Step) -> bool:
     """Return whether all HSMs have the same value by now, and it is not the one that the repair sets."""
     if repair.action == RepairAction.SHARE_KEY:
-        sharing = _SharingInputs.of(repair.inputs)
+        sharing = SetSharing.of(repair.inputs)
         if sharing.shared:
             return sharing.user not in key.shared
         return key.shared.get(sharing.user) == FULL
-    setting = _AttributeInputs.of(repair.inputs)
+    setting = SetAttribute.of(repair.inputs)
     value = key.label if setting.name == "label" else str(key.attributes.get(setting.name)).lower()
     return setting.name not in key.differing and value != setting.value
-
-
-def _attribute_impact(step: Step) -> Impact:
-    """Return the impact of a repair. An attribute with only one possible value can never get the other back."""
-    if len(REPAIRABLE.get(_AttributeInputs.of(step.inputs).name, ())) == 1:
-        return Impact.THROUGH_CLI | Impact.FINAL
-    return Impact.THROUGH_CLI
 
 
 def _report_differences(plan: Plan, results: StepResults) -> None:
@@ -406,7 +421,7 @@ def _report_differences(plan: Plan, results: StepResults) -> None:
         )
 
 
-def _check_label(session: CliSession, inputs: _AttributeInputs) -> None:
+def _check_label(session: CliSession, inputs: SetAttribute) -> None:
     """Raise Conflict if an unrelated key has the label that a repair gives."""
     holders = [key for key in session.keys({"label": inputs.value})[0] if key.token]
     for key in session.keys({"key-reference": inputs.reference})[0]:
@@ -416,7 +431,7 @@ def _check_label(session: CliSession, inputs: _AttributeInputs) -> None:
                 raise AlreadyExists(f"label {inputs.value} is already in use", why, "choose another label")
 
 
-def _check_id(session: CliSession, inputs: _AttributeInputs) -> None:
+def _check_id(session: CliSession, inputs: SetAttribute) -> None:
     """Raise Conflict if another key of the same class has the id that a repair gives."""
     for key in session.keys({"key-reference": inputs.reference})[0]:
         for holder in session.keys({"class": key.object_class, "id": inputs.value})[0]:
