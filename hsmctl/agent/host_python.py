@@ -37,8 +37,6 @@ def load_package() -> str:
 def _find_package() -> str:
     """Add the package folders that -I and -S left out; return why python-pkcs11 is unusable, or nothing."""
     sys.path.append(PACKAGES)
-    for libraries in {"lib", sys.platlibdir}:  # of the virtual environment that hsmctl 0.2.0 asked for
-        sys.path.append(f"{_FOLDER}/{_NAME}/{libraries}/{_NAME}/site-packages")
     sys.dont_write_bytecode = True
     site.ENABLE_USER_SITE = True
     site.main()

@@ -91,8 +91,8 @@ def prepare_mechanism(raw: Mapping[str, Any]) -> Prepared:
     """Convert a request's mechanism: `{"name": "AES_GCM", "iv": ..., "aad": ..., "tag_bits": ...}`.
 
     PSS takes `hash`, `mgf` and `salt`, a length in bytes. OAEP takes `hash`, `mgf` and `label`, and RSA-AES also
-    `aes_bits`. CBC and CTR take `iv`. ECDH takes `public`, the other party's point. HKDF takes `hash`, `seasoning` (its
-    salt) and `info`.
+    `aes_bits`. CBC and CTR take `iv`. ECDH takes `public`, the other party's point. HKDF takes `hash`, `hkdf_salt`
+    and `info`.
 
     Raises Refused if the mechanism is unknown, or a parameter is missing or invalid.
     """
@@ -194,11 +194,11 @@ def _gcm_parameters(prepared: Prepared, raw: Mapping[str, Any]) -> bytes:
 
 
 def _hkdf_parameters(prepared: Prepared, raw: Mapping[str, Any]) -> bytes:
-    """Return a CK_HKDF_PARAMS for both extract and expand. A request calls the salt `seasoning`.
+    """Return a CK_HKDF_PARAMS for both extract and expand.
 
     The structure's two booleans share one word. No key is used as the salt.
     """
-    salt, info = (bytes.fromhex(raw.get(name, "")) for name in ("seasoning", "info"))
+    salt, info = (bytes.fromhex(raw.get(name, "")) for name in ("hkdf_salt", "info"))
     salt_type = _SALT_DATA if salt else _SALT_NULL
     numbers = (
         _HASHES[raw["hash"]][0],

@@ -42,19 +42,13 @@ _logger = logging.getLogger(__name__)
 def guarded_plan(plan: Plan, playbook: Playbook) -> Plan:
     """Return a new plan with the results of its guards, and a warning about final steps that it does not mark."""
     guards = []
-    steps = list(plan.steps)
     try:
         with playbook.open_readers() as readers:
-            for guard, number in _guards_with_last_step(plan, playbook):
+            for guard, _ in _guards_with_last_step(plan, playbook):
                 result = readers[guard.key](guard, {})
                 if HoldTerms.of(guard.inputs).stops_only_step:
                     result = result.postponed("nothing is deleted")
-                step = steps[number - 1]
-                # Scripts find a guard beside its step's other checks, but in the plan if that deletes HSMs.
-                if step.preconditions and not StepHsm.of(step.inputs).hsm:
-                    steps[number - 1] = replace(step, preconditions=(result, *step.preconditions))
-                else:
-                    guards.append(result)
+                guards.append(result)
     except HsmctlError as error:
         # If a host cannot be read, the planner's own refusal has the better advice.
         if isinstance(error, Interrupted) or all(check.waiver for check in plan.unmet):
@@ -62,7 +56,7 @@ def guarded_plan(plan: Plan, playbook: Playbook) -> Plan:
     warnings = plan.warnings
     if final_steps := one_way_steps(plan.steps, playbook):
         warnings += ("this cannot be undone: " + "; ".join(step.says for step in final_steps),)
-    return replace(plan, steps=tuple(steps), preconditions=(*guards, *plan.preconditions), warnings=warnings)
+    return replace(plan, preconditions=(*guards, *plan.preconditions), warnings=warnings)
 
 
 def one_way_steps(steps: Iterable[Step], playbook: Playbook) -> list[Step]:

@@ -162,14 +162,11 @@ def default_limit(overall: str = USUAL_LIMIT) -> str:
 def timeout_option(*, says: str = "Time limit.") -> Callable[[F], F]:
     """Return the option --timeout, for a command that keeps to `base.time_limit` by itself.
 
-    Its old name is --deadline.
-
     Args:
         says: The first sentence of the option's help.
     """
     return click.option(
         "--timeout",
-        "--deadline",
         "deadline",
         cls=Rare,
         type=Seconds(),

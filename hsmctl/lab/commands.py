@@ -105,8 +105,6 @@ def status(lab: LabFolder) -> Mapping[str, Any]:
     supervisor_status = supervisor.call("status") if supervisor else {}
     nodes = [_add_memory_use(node) for node in supervisor_status["nodes"]] if supervisor else _stopped_nodes(lab)
     hosts = supervisor_status.get("client_hosts") or _stopped_hosts(lab, configuration)
-    if "client_host" in supervisor_status:  # the supervisor was started by an earlier release
-        hosts = [{**hosts[0], **supervisor_status["client_host"]}]
     is_broken = any(part["state"] in _BROKEN_STATES for part in (*nodes, *hosts))
     return {
         "running": supervisor is not None,

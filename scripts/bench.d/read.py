@@ -23,7 +23,7 @@ from hsmctl.lab.context import CRYPTO_USER
 from hsmctl.lab.hsm.softhsm import module_path, object_files
 
 HSMS, COPIES, ROUNDS = 32, 4, 5
-CHECK = ("sync", "check", "--deadline", "20m")
+CHECK = ("sync", "check", "--timeout", "20m")
 BY_NODE = (*CHECK, "--via", "lab-node")
 AWS_SECONDS, SESSION_SECONDS, HSM_SECONDS, BYTES_PER_SECOND = 0.15, 1.0, 0.002, 5e6
 """Assumed for a real cluster: a request to AWS, the start of cloudhsm-cli, a request to an HSM, and SSH."""

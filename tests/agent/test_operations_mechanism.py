@@ -31,7 +31,7 @@ class HkdfParams(ctypes.Structure):
 @pytest.mark.parametrize("salt", [b"", b"\x01\x02\x03"])
 def test_hkdf_parameters_include_salt_and_info(salt: bytes) -> None:
     ready = prepare_mechanism(
-        {"name": "HKDF_DERIVE", "hash": "sha384", "seasoning": salt.hex(), "info": b"for this".hex()}
+        {"name": "HKDF_DERIVE", "hash": "sha384", "hkdf_salt": salt.hex(), "info": b"for this".hex()}
     )
     assert ready.parameter is not None
     told = HkdfParams.from_buffer_copy(ready.parameter)

@@ -67,7 +67,7 @@ def test_help_offers_pages_named_sections_and_schemas(tmp_path: Path) -> None:
 def test_old_names_of_options_are_not_offered(tmp_path: Path) -> None:
     options = offered(World(), "hsmctl key show --", tmp_path)
     assert "--timeout" in options
-    assert "--deadline" not in options
+    assert "--cluster-id" not in options
 
 
 def test_clusters_of_aws_are_kept_for_some_minutes(tmp_path: Path) -> None:

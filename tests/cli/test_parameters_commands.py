@@ -63,12 +63,11 @@ def test_an_output_file_is_given_by_the_same_option(tmp_path: Path) -> None:
         assert file.is_file()
 
 
-def test_an_old_name_of_an_option_works_and_is_not_shown() -> None:
-    for name in ("--deadline", "--timeout"):
-        assert hsmctl(World(), "key", "list", name, "5s").code == ExitCode.OK
-        assert hsmctl(World(), "key", "list", name, "soon").code == ExitCode.USAGE
-    shown = hsmctl(World(), "key", "list", "--help-all").out.partition("EXAMPLES")[0]
-    assert ("--timeout TIME" in shown, "--deadline" in shown) == (True, False)
+def test_a_second_name_of_an_option_works_and_is_not_shown() -> None:
+    for name in ("--cluster-id", "--cluster"):
+        assert hsmctl(World(), "hsm", "list", name, CLUSTER).code == ExitCode.OK
+    shown = hsmctl(World(), "hsm", "list", "--help-all").out.partition("EXAMPLES")[0]
+    assert ("--cluster CLUSTER" in shown, "--cluster-id" in shown) == (True, False)
 
 
 def test_describe_is_show() -> None:

@@ -149,7 +149,7 @@ def test_aes_gcm(world, iv, size):
     ours = world.made(f"encrypt {line} --iv-length {iv}", bytes(size))
     assert AESGCM(SECRET).decrypt(ours[:iv], ours[iv:], b"\n") == bytes(size)
     theirs = AESGCM(SECRET).encrypt(nonce, bytes(size), b"\n")
-    assert world.made(f"decrypt {line} --nonce {nonce.hex()} --tag-bits 96", theirs[:-4]) == bytes(size)
+    assert world.made(f"decrypt {line} --iv {nonce.hex()} --tag-bits 96", theirs[:-4]) == bytes(size)
     for changed in (flipped(ours, 0), flipped(ours, iv), flipped(ours, -1)):
         assert is_refused(world, f"decrypt {line} --iv-length {iv}", changed, REFUSED, "(AAD)")
 

@@ -98,9 +98,6 @@ def test_a_new_key_that_goes_with_a_failed_hsm_may_be_lost(team, finder, fail, i
     replace_hsm(finder, holder, survivor)
     assert run(finder, SYNC_CHECK).code in (ExitCode.PARTIAL, ExitCode.NO)  # the counts may show the loss too
     assert f"{label} is no longer on any HSM and may be lost" in alarms(finder)
-    shared = unpack_memory(team.bucket.objects[memory_key(team.orders.cluster_id)][0])
-    # A colleague's release 0.8.0 would close the problem of a new key.
-    assert not any(finding.is_new for observation in shared.observations for finding in observation.findings)
 
 
 def test_a_new_key_may_be_lost_with_a_failed_hsm_that_leaves_while_another_cluster_is_checked(team, finder):

@@ -372,9 +372,6 @@ def test_a_repaired_local_ends_for_everybody_although_the_first_write_fails(dist
         assert alarms(reader) == []
 
 
-MEMBERS_OF_0_7_0 = {"subject", "id", "says", "name", "cause", "key", "partial", "new", "hsms", "holders", "details"}
-
-
 def rewrite(machine, change):
     document = json.loads(gzip.decompress(team_file(machine)))
     for observation in document["observations"]:
@@ -386,27 +383,6 @@ def rewrite(machine, change):
 def without_owner(finding):
     details = {name: value for name, value in finding["details"].items() if name not in ("whose", "machine")}
     return finding | {"details": details or None}
-
-
-@pytest.mark.parametrize("name", ["wrong CA", "local, wrong CA"])
-def test_release_0_7_0_rewrites_the_file_without_erasing_whose_a_finding_is(name):
-    with two_machines(are_clients=FAULTS[name].whose == LOCAL) as (finder, reader):
-        run(reader, SYNC_CHECK)
-        FAULTS[name].begin(finder)
-        run(finder, FAULTS[name].check)
-        rewrite(reader, lambda finding: {member: finding[member] for member in MEMBERS_OF_0_7_0})
-        problems = unclosed_problems(unpack_memory(team_file(reader)).observations)
-        assert {problem.finding.whose for problem in problems} == {Whose.HOST}
-        assert alarms(reader)
-
-
-def test_by_the_rules_of_0_7_0_no_check_closes_another_machines_local():
-    with two_machines(are_clients=True) as (finder, reader):
-        host_fault("wrong CA", LOCAL)(finder)
-        run(finder, CLIENT_CHECK)
-        rewrite(reader, without_owner)
-        assert run(reader, CLIENT_CHECK).code == 0
-        assert alarms(reader)
 
 
 @pytest.mark.parametrize(("name", "is_shown"), [("VPN", False), ("one route", True)])

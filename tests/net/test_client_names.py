@@ -41,7 +41,7 @@ def test_one_address_in_two_vpcs_is_two_clients():
 def test_a_snapshot_knows_its_client_by_either_name(tmp_path, typed):
     world = world_of(scenario("peering"))
     file = str(tmp_path / "net.json")
-    net(world, tmp_path, "collect", "--client", "10.1.11.5@vpc-c", "-o", file)
+    net(world, tmp_path, "collect", "--client", "10.1.11.5@vpc-c", "--out", file)
     ran = net(
         world, tmp_path, "explain", "--from-snapshot", file, "-o", "json", *(["--client", typed] if typed else [])
     )

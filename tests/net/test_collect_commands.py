@@ -62,7 +62,7 @@ def test_a_denied_action_makes_the_verdict_unknown_and_is_named(tmp_path: Path) 
     ran = net(world, tmp_path, "explain", "--client", "eni-app")
     assert ran.code == ExitCode.UNKNOWN
     assert "ec2:DescribeNetworkAcls" in ran.out
-    collected = net(world, tmp_path, "collect", "--client", "eni-app", "-o", str(tmp_path / "net.json"))
+    collected = net(world, tmp_path, "collect", "--client", "eni-app", "--out", str(tmp_path / "net.json"))
     assert collected.code == ExitCode.PARTIAL
     assert "action:NetworkAcls" in collected.out
 
@@ -73,7 +73,7 @@ def test_another_account_is_refused_before_any_network_call(tmp_path: Path) -> N
     assert isinstance(world.network, SnapshotNetwork)
     out = tmp_path / "out"
     out.mkdir()
-    for verb in (["explain"], ["exposure"], ["collect", "-o", str(out / "net.json")]):
+    for verb in (["explain"], ["exposure"], ["collect", "--out", str(out / "net.json")]):
         assert net(world, tmp_path, *verb, "--client", "eni-app").code == ExitCode.DENIED
     assert world.network.calls == 0
     assert list(out.iterdir()) == []
@@ -93,9 +93,9 @@ def test_a_collected_file_is_private_and_gives_the_same_result(tmp_path: Path) -
     assert offline["pairs"] == live["pairs"]
 
 
-def test_the_output_format_of_collect_stands_before_the_noun(tmp_path: Path) -> None:
+def test_collect_takes_an_output_format(tmp_path: Path) -> None:
     world = world_of(scenario("same-vpc"))
-    words = ("-o", "json", "net", "collect", "--client", "eni-app", "-o", str(tmp_path / "net.json"))
+    words = ("net", "collect", "-o", "json", "--client", "eni-app", "--out", str(tmp_path / "net.json"))
     document = hsmctl(world, *words, folder=tmp_path).document
     validate(document, "net.collect@1")
     assert document["data"]["calls"] > 0
@@ -106,16 +106,16 @@ def test_the_output_format_of_collect_stands_before_the_noun(tmp_path: Path) -> 
 
 @pytest.mark.parametrize("options", [(), ("--exposure",)])
 def test_a_snapshot_needs_a_client(options: tuple[str, ...], tmp_path: Path) -> None:
-    ran = net(world_of(scenario("same-vpc")), tmp_path, "collect", *options, "-o", str(tmp_path / "net.json"))
+    ran = net(world_of(scenario("same-vpc")), tmp_path, "collect", *options, "--out", str(tmp_path / "net.json"))
     assert (ran.code, "no client to check" in ran.err) == (ExitCode.USAGE, True)
     assert not (tmp_path / "net.json").exists()
 
 
 def test_a_device_is_never_replaced_by_a_file(tmp_path: Path) -> None:
     world = world_of(scenario("same-vpc"))
-    assert net(world, tmp_path, "collect", "--client", "eni-app", "-o", "/dev/null").code == ExitCode.OK
+    assert net(world, tmp_path, "collect", "--client", "eni-app", "--out", "/dev/null").code == ExitCode.OK
     assert not Path("/dev/null").is_file()
-    assert net(world, tmp_path, "collect", "--client", "eni-app", "-o", str(tmp_path)).code == ExitCode.USAGE
+    assert net(world, tmp_path, "collect", "--client", "eni-app", "--out", str(tmp_path)).code == ExitCode.USAGE
     assert net(world, tmp_path, "collect", "--client", "eni-app").code == ExitCode.USAGE
 
 

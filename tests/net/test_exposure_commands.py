@@ -102,9 +102,9 @@ def test_missing_data_is_unknown(section: str, tmp_path: Path) -> None:
 
 def test_a_file_without_the_members_of_a_group_is_unknown(tmp_path: Path) -> None:
     world, file = world_of(scenario("same-vpc")), str(tmp_path / "net.json")
-    assert net(world, tmp_path, "collect", "--client", "eni-app", "-o", file).code == ExitCode.OK
+    assert net(world, tmp_path, "collect", "--client", "eni-app", "--out", file).code == ExitCode.OK
     assert hsmctl(World(), "net", "exposure", "--from-snapshot", file).code == ExitCode.UNKNOWN
-    assert net(world, tmp_path, "collect", "--client", "eni-app", "--exposure", "-o", file).code == ExitCode.OK
+    assert net(world, tmp_path, "collect", "--client", "eni-app", "--exposure", "--out", file).code == ExitCode.OK
     assert hsmctl(World(), "net", "exposure", "--from-snapshot", file).code == ExitCode.OK
 
 

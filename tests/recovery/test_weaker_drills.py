@@ -326,11 +326,3 @@ def test_a_failure_of_an_earlier_release_ends_with_any_pass(lacks_key):
         record.pop("faults", None)
     older_manifest(lacks_key, lacks_key.bad)
     assert not any(lacks_key.readers().values())
-
-
-def test_the_result_has_no_field_that_an_earlier_release_does_not_know(lacks_key):
-    (record,) = (record for record in lacks_key.world.journal.records() if record["kind"] == "backup-drill")
-    assert " ".join(record["result"]) == (
-        "drill_id cluster_id backup_id backup_at region temporary_cluster manifest manifest_sha256 at verdict says fix "
-        "differences notes"
-    )

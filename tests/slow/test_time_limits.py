@@ -24,7 +24,7 @@ OF_CLIENTS = (
     *("mtls status", "client check", "client fix app1 --dry-run", "net probe", "posture check", "key lint"),
 )
 OF_HSMS = (
-    *("sync check --via lab-node", "sync watch --count 1", "sync canary --count 1", "sync evidence --file e.json"),
+    *("sync check --via lab-node", "sync watch --count 1", "sync canary --count 1", "sync evidence --out e.json"),
     *("key list", "key rename db-kek-000 other --dry-run", "token list"),
 )
 

@@ -443,12 +443,6 @@ def test_a_label_cluster_of_the_target_does_not_make_a_deleted_cluster_unread(tm
     assert "HsmctlNotRead" not in names_of(replay(tmp_path, series, [(FIRING, 12)]).samples[FIRING, 12])
 
 
-def test_the_released_series_of_kept_alerts_says_since_when(tmp_path):
-    query = "hsmctl:alert:unseen_time_seconds", 4
-    results = replay(tmp_path, exporter([scrape(check_keys, FAULTS["node-down"])] * 3 + [DEAD] * 2), [query])
-    assert {sample.value for sample in results.samples[query] if sample.labels["alertname"] == FAILED_HSM} == {180}
-
-
 def test_a_failed_job_pages_until_one_passes(tmp_path):
     job = 'namespace="mon",job_name="hsmctl-sync-check-29"'
     series = {

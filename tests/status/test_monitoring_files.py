@@ -47,7 +47,7 @@ def test_each_recording_and_each_kind_of_alert_has_a_comment():
 
 def test_the_released_series_are_still_recorded():
     released = "place:scrape_time_seconds place:monitored place:emptied problem:seen_time_seconds"
-    released += " alert:unseen_time_seconds cluster:silent cluster:level hsm:level"
+    released += " cluster:silent cluster:level hsm:level"
     assert {*released.split()} <= {*re.findall(r"record: hsmctl:(\S+)", hsmctl(World(), "metrics", "rules").out)}
 
 

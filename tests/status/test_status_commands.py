@@ -162,7 +162,7 @@ def test_a_client_host_that_hangs_leaves_what_aws_counts() -> None:
     here, released = world(), threading.Event()
     here.consoles = HangingConsoles(here.consoles.cluster, released)
     here.estate.keys = {"hsm-bbbbbbbbbbb": [4.0, 4.0]}
-    ran = status(here, "--host", "--deadline", "1s")
+    ran = status(here, "--host", "--timeout", "1s")
     released.set()
     assert (ran.code, "4 on hsm-bbbbbbbbbbb" in ran.out) == (ExitCode.NO, True)
     assert "the client host: timed out" in ran.out

@@ -27,7 +27,7 @@ from hsmctl.token.io.address import ModuleAddress, RemoteAddress
 from hsmctl.token.io.remote_agent import MODULES, PACKAGE_MODULES, open_remote
 
 NAME = f"python3.{sys.version_info.minor}"
-PACKAGES = Path(f"host/.local/share/hsmctl/{NAME}/lib/{NAME}/site-packages")
+PACKAGES = Path(f"host/.local/share/hsmctl/packages-{NAME}-{os.uname().machine}")
 OWN_ENVIRONMENT = dict(os.environ)
 LOSES_AN_ANSWER = """
 import os, subprocess, threading

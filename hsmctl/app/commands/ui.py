@@ -70,7 +70,6 @@ class Size(click.ParamType[tuple[int, int]]):
 @click.option(
     "--out",
     "-o",
-    "--output",
     "file",
     cls=Rare,
     type=OutputPath(_PICTURE),

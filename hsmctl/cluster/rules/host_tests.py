@@ -43,7 +43,7 @@ _TOPICS: dict[str, Topic] = {
     FurtherAspect.CURRENT_ADDRESSES: Topic.ADDRESSES,
     ClientAspect.AVAILABILITY: Topic.AVAILABILITY,
 }
-"""All others are under CLIENT, because a colleague's release 0.8.0 ends those under ADDRESSES with each sync check."""
+"""All others are stored under CLIENT."""
 _PROVED_BY_CONNECTION = (
     *(ClientAspect.VERSION, ClientAspect.CONFIGURATION, ClientAspect.OTHER_CLUSTER, ClientAspect.ADDRESSES),
     *(ClientAspect.CA, ClientAspect.CERTIFICATE, FurtherAspect.ACCEPTANCE),

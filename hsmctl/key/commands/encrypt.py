@@ -93,7 +93,6 @@ _OPTIONS = (
     ),
     click.option(
         "--iv-length",
-        "--nonce-length",
         cls=Rare,
         type=click.IntRange(1, LONGEST_IV),
         metavar="BYTES",
@@ -142,7 +141,7 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
 @click.argument("file", type=_FILE, default="-")
 @click.option("--out", type=SECRET_PATH, required=True, help="New output file, or - for standard output.")
 @click.option(
-    "--iv", "--nonce", cls=Rare, metavar="HEX", help="IV (nonce) of AES, if the encrypted file does not begin with it."
+    "--iv", cls=Rare, metavar="HEX", help="IV (nonce) of AES, if the encrypted file does not begin with it."
 )
 @_cipher_options
 @with_token_options

@@ -80,8 +80,6 @@ class NetCollected:
 @click.option("--exposure", is_flag=True, help="Include the data that net exposure needs.")
 @click.option(
     "--out",
-    "-o",
-    "--output",
     "file",
     metavar="FILE",
     type=OutputPath(_SNAPSHOT),
@@ -100,10 +98,7 @@ def collect(
     exposure: bool,
     file: Path,
 ) -> int:
-    """Save a snapshot of the network for net explain and net exposure.
-
-    -o names the file here; to choose the output format, put -o before the noun: hsmctl -o json net collect.
-    """
+    """Save a snapshot of the network for net explain and net exposure."""
     net_options = options.NetOptions(cluster=cluster, typed_clients=typed_clients, hsm=hsm, ports=ports, family=family)
     target_cluster = options.resolve_cluster(session, net_options)
     ends, _ = options.resolve_endpoints(session, target_cluster, net_options)

@@ -202,14 +202,14 @@ def read_json(file: Path) -> object:
         raise UsageError(
             str(file),
             error.strerror or str(error),
-            Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")}),
+            Command("net collect", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")}),
         ) from error
     except TooManyValues as error:
         raise UsageError(str(file), str(error), "check that it is the right file") from error
     except ValueError as error:
         why = f"not a snapshot: the file is not JSON: {error}"
         raise UsageError(
-            str(file), why, Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")})
+            str(file), why, Command("net collect", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")})
         ) from error
     return document
 

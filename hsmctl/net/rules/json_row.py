@@ -142,7 +142,7 @@ def incomplete_row_error(place: str, why: str) -> IncompleteRow:
     return IncompleteRow(
         f"incomplete snapshot at {place}",
         why,
-        Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")}),
+        Command("net collect", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")}),
     )
 
 
@@ -151,7 +151,7 @@ def malformed_snapshot_error(place: str, why: str) -> UsageError:
     return UsageError(
         f"malformed snapshot at {place}",
         why,
-        Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")}),
+        Command("net collect", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")}),
     )
 
 

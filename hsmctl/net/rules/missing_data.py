@@ -57,7 +57,7 @@ def not_read_finding(section: str, what: str, direction: Direction) -> NetFindin
         direction,
         f"{what} was not checked.",
         evidence=(what.split()[-1],),
-        fix=Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")}),
+        fix=Command("net collect", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")}),
     )
     return replace(finding, action=action)
 
@@ -73,5 +73,5 @@ def other_account_finding(what: str, identifier: str, direction: Direction) -> N
         direction,
         f"{what} {identifier} belongs to another account or region and is not in the snapshot.",
         evidence=(identifier,),
-        fix=Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")}),
+        fix=Command("net collect", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")}),
     )

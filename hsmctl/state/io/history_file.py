@@ -96,11 +96,9 @@ class SqliteHistory:
             keys: All keys that the check found. They are ignored if it read no replica separately.
         """
         with self._transaction() as database:
-            earlier_listing_query = "SELECT 1 FROM checks JOIN replicas ON check_id = id WHERE scope = ? LIMIT 1"
-            was_listed_before = check.replicas and database.execute(earlier_listing_query, (check.scope,)).fetchone()
             _insert_check(database, check)
             if check.replicas:
-                _update_first_seen(database, check, keys, appeared=bool(was_listed_before))
+                _update_first_seen(database, check, keys)
             # Two at a time: a clock that is years ahead for a moment must not delete the history.
             database.execute(
                 "DELETE FROM checks WHERE id IN"
@@ -238,22 +236,19 @@ def _insert_check(database: sqlite3.Connection, check: PastCheck) -> None:
 
 
 def _update_first_seen(
-    database: sqlite3.Connection, check: PastCheck, keys: frozenset[Identity], *, appeared: bool
+    database: sqlite3.Connection, check: PastCheck, keys: frozenset[Identity]
 ) -> None:
     """Store the time for keys that are new in the scope, and forget keys that are gone.
 
     No key is forgotten if a replica could not be read, because the key may still be there.
-
-    Args:
-        appeared: Whether an earlier check listed this scope without the new keys. Only older releases read it.
     """
     stored_keys = {
         _identity(*row)
         for row in database.execute("SELECT class, key_id, label FROM sightings WHERE scope = ?", (check.scope,))
     }
     database.executemany(
-        "INSERT INTO sightings VALUES (?, ?, ?, ?, ?, ?)",
-        [(check.scope, *_identity_columns(name), _time_text(check.at), appeared) for name in keys - stored_keys],
+        "INSERT INTO sightings VALUES (?, ?, ?, ?, ?, 0)",  # nothing reads the last column
+        [(check.scope, *_identity_columns(name), _time_text(check.at)) for name in keys - stored_keys],
     )
     if all(replica.keys is not None for replica in check.replicas):
         database.executemany(

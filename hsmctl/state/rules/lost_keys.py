@@ -1,7 +1,7 @@
 """The stored form of keys that an earlier listing, a baseline or KMS expects in a cluster, and that no HSM has.
 
 The HSMs agree about such a key, so a check that passes cannot close its problem. Only one that sees the key again
-can, or a dismissal. The subjects have the topic TOKENS, because a colleague's earlier release could not read a new one.
+can, or a dismissal. The subjects are stored with the topic TOKENS.
 """
 
 from __future__ import annotations

@@ -195,8 +195,7 @@ def compact(memory: Memory) -> Memory:
     A replay of the result gives the same open problems.
 
     A finding that was overruled in `_problem_when_found` is kept too, or a replay would take its observation for one
-    that no longer found the problem. A key that has vanished is no longer stored as new, or a colleague's release 0.8.0
-    would close its problem.
+    that no longer found the problem.
     """
     observations = sorted(memory.observations, key=lambda observation: observation.position)
     if not observations:
@@ -204,11 +203,8 @@ def compact(memory: Memory) -> Memory:
     now = observations[-1].at
     problem_ids_by_source: dict[int, set[str]] = defaultdict(set)
     positions_by_problem = {}
-    vanished_ids = set()
     for problem in unclosed_problems(observations):
         positions_by_problem[problem.finding.problem_id] = problem.found_in.position
-        if problem.vanished_in:
-            vanished_ids.add(problem.finding.problem_id)
         for source in (problem.found_in, problem.read_in, problem.deleted_in, problem.vanished_in, problem.lost_in):
             problem_ids_by_source[id(source)].add(problem.finding.problem_id)
     newest = {_replacement_key(observation): observation for observation in observations}
@@ -216,7 +212,7 @@ def compact(memory: Memory) -> Memory:
     for observation in observations:
         problem_ids = problem_ids_by_source[id(observation)]
         findings = tuple(
-            replace(finding, is_new=False) if finding.problem_id in vanished_ids & problem_ids else finding
+            finding
             for finding in observation.findings
             if finding.problem_id in problem_ids
             or positions_by_problem.get(finding.problem_id, observation.position) < observation.position

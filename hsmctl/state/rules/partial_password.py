@@ -1,7 +1,6 @@
 """The stored form of a new password that may not have reached every HSM.
 
-No listing shows a password, so no check closes this problem. Its subject has the topic POLICIES, because a colleague's
-earlier release could not read a new topic.
+No listing shows a password, so no check closes this problem. Its subject is stored with the topic POLICIES.
 """
 
 from __future__ import annotations

@@ -87,7 +87,7 @@ spec:
         - {{name: state, mountPath: /var/lib/hsmctl}}"""
 _CRONJOB = """\
 # A Kubernetes CronJob for hsmctl sync check. The Secret hsmctl has config.toml and the files that it names.
-{upgrade}#
+#
 {account_and_claim}---
 apiVersion: batch/v1
 kind: CronJob
@@ -163,11 +163,6 @@ metadata:
   labels: {{app.kubernetes.io/name: hsmctl}}
 spec:
 {rules}"""
-_UPGRADE = """\
-#
-# If an older job does this check, delete it: kubectl delete cronjob {name}
-# To keep its volume, leave out the PersistentVolumeClaim below, and set claimName to {name}.
-"""
 _DEFAULT_CLASS = "# Without a default storage class, as on EKS, this claim stays Pending: use --storage-class."
 _COPY_FILES = "install -m 600 /run/hsmctl/* /etc/hsmctl"
 _START = 'exec /opt/hsmctl/bin/hsmctl "$@"'
@@ -311,9 +306,7 @@ def print_cronjob(
     elif not _has_tokens(session):
         arguments.append("--all-clusters")
     job = _Workload("sync-check", selection)
-    older_name = _kubernetes_name(f"hsmctl-{job.component}-{cluster or ''}", _LONGEST_NAME)
     text = _CRONJOB.format(
-        upgrade=_UPGRADE.format(name=older_name) if older_name != job.name else "",
         account_and_claim=job.account_and_claim(storage_class),
         metadata=job.metadata,
         schedule=_to_yaml(schedule),

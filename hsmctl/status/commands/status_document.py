@@ -73,10 +73,8 @@ class StatusFindingRow:
     """What must not be done."""
     part_of: int | None = None
     """The index, among the cluster's findings, of the one that causes this one; null if there is none."""
-
-
-class DatedFindingRow(StatusFindingRow):
-    """A row whose sentence tells the age of its data. A field for that would appear in JSON."""
+    says_age: bool = False
+    """Whether `says` tells the age of its data."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -382,8 +380,8 @@ def _finding_row(finding: Problem) -> StatusFindingRow:
     If that check could not read AWS's counts (the level `CONTROL`), its sentence becomes the row's `error`, by which
     the text output merges findings.
     """
-    row_class = DatedFindingRow if finding.says_age else StatusFindingRow
-    row = row_class(
+    row = StatusFindingRow(
+        says_age=finding.says_age,
         topic=finding.topic,
         about=finding.about or None,
         severity=finding.severity,

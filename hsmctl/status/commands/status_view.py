@@ -28,7 +28,6 @@ from hsmctl.state.rules.certificates import CertificateKind
 from hsmctl.status.commands.status_document import (
     CertificateRow,
     ClusterStatusRow,
-    DatedFindingRow,
     StatusFindingRow,
     StatusShown,
     UnfinishedRow,
@@ -213,7 +212,7 @@ def _times_note(finding: StatusFindingRow, page: Page) -> str:
     """
     since = finding.at if finding.cause == Cause.HELD else finding.since
     seen_at = finding.at
-    if finding.cause in (Cause.HELD, Cause.TOO_OLD) or isinstance(finding, DatedFindingRow):
+    if finding.cause in (Cause.HELD, Cause.TOO_OLD) or finding.says_age:
         seen_at = None
     if not page.wide:
         if seen_at and page.now - seen_at >= _CURRENT:

@@ -25,7 +25,6 @@ WAITING_CONDITION = "hsmctl:condition:waiting"
 REPLACED_CONDITION = "hsmctl:condition:replaced"
 HIDDEN_CONDITION = "hsmctl:condition:hidden"
 KEPT_CONDITION = "hsmctl:condition:kept"
-KEPT_ALERT = "hsmctl:alert:unseen_time_seconds"
 SILENT_CLUSTER = "hsmctl:cluster:silent"
 CLUSTER_LEVEL = "hsmctl:cluster:level"
 HSM_LEVEL = "hsmctl:hsm:level"
@@ -218,13 +217,6 @@ or ({HIDDEN_CONDITION} > 0 or {HIDDEN_CONDITION} + time()) > time() - {_LONGEST_
 """The rules that decide, once for all alerts, how long a condition outlasts its series."""
 
 SUMMARIES = (
-    Recording(
-        KEPT_ALERT,
-        "Since when the facts of an alert are unseen, with the alert's labels. No rule reads it.",
-        f"""\
-max without (alertstate) (ALERTS{{{_OUR_ALERTS}}}) * on {_SUBJECT} group_left
-  min by {_SUBJECT} ({KEPT_CONDITION} > 0)""",
-    ),
     Recording(
         SILENT_CLUSTER,
         "For each monitored cluster, 1 if there are no current metrics of it, and else 0.",

@@ -62,7 +62,6 @@ class SyncEvidence:
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option(
     "--out",
-    "--file",
     "file",
     metavar="FILE",
     type=OutputPath(EVIDENCE_FILE),

@@ -262,7 +262,7 @@ def _encode_mechanism(mechanism: Mechanism) -> dict[str, object]:
         "tag_bits": mechanism.tag_bits,
         "public": mechanism.public.hex(),
         "aes_bits": mechanism.aes_bits,
-        "seasoning": mechanism.hkdf_salt.hex(),  # a running lab of an earlier version knows it by this name
+        "hkdf_salt": mechanism.hkdf_salt.hex(),
         "info": mechanism.info.hex(),
     }
 

@@ -253,7 +253,7 @@ class FileBreaker:
         rows = [_encode_refusal(login) for login in logins]
         document = {"v": VERSION, "refused": rows}
         if outdated := [position for position, login in enumerate(logins) if login.is_outdated]:
-            document["outdated"] = outdated  # beside the rows, in which earlier releases allow no other field
+            document["outdated"] = outdated
         if any(login.unknown_message for login in logins):
             document["messages"] = [login.unknown_message for login in logins]
         write_private(self._path, json.dumps(document, indent=1).encode())

@@ -57,10 +57,10 @@ def test_canaries_are_made_seen_everywhere_and_gone(fly: Fly) -> None:
 def test_a_key_that_does_not_reach_an_hsm_is_told_and_still_destroyed(fly: Fly) -> None:
     world = World()
     world.tokens.replicate = False
-    ran = fly(world, "--deadline", "1s")
+    ran = fly(world, "--timeout", "1s")
     assert ran.code == ExitCode.NO
     assert f"{HSMS[1]}, {HSMS[2]}" in ran.out
-    assert fly(world, "--deadline", "1s", "-o", "nagios").code == 2
+    assert fly(world, "--timeout", "1s", "-o", "nagios").code == 2
     assert canaries(world) == []
 
 
@@ -126,12 +126,12 @@ def test_one_that_cannot_be_destroyed_is_told_and_owed(fly: Fly) -> None:
 
     world.tokens.replicate = False
     world.clock.sleep = dies
-    ran = fly(world, "--deadline", "1s", "-o", "json")
+    ran = fly(world, "--timeout", "1s", "-o", "json")
     data = ran.document["data"]
     assert len(data["left"]) == 1
 
     world.tokens.errors.clear()
-    again = fly(world, "--deadline", "1s", "-o", "json").document["data"]
+    again = fly(world, "--timeout", "1s", "-o", "json").document["data"]
     assert again["cleared"] == data["left"]
     assert data["left"][0] not in canaries(world)
 

@@ -87,7 +87,7 @@ def test_a_key_that_was_seen_to_appear_is_healing_within_the_grace_and_missing_a
 def test_evidence_shows_what_differs_where_and_names_neither_keys_nor_people(tmp_path: Path) -> None:
     world, file = World(), tmp_path / "case.json"
     world.tokens.held[HSMS[1]].remove(world.keys[3])
-    ran = hsmctl(world, "sync", "evidence", "--file", str(file))
+    ran = hsmctl(world, "sync", "evidence", "--out", str(file))
     bundle = json.loads(file.read_text())
 
     assert ran.code == ExitCode.OK
@@ -98,10 +98,10 @@ def test_evidence_shows_what_differs_where_and_names_neither_keys_nor_people(tmp
     for secret in ("db-kek", world.keys[3].identity.label.hex(), "crypto_user", "CERTIFICATE", ACCOUNT):
         assert secret not in file.read_text()
 
-    again = hsmctl(world, "sync", "evidence", "--file", str(file))
+    again = hsmctl(world, "sync", "evidence", "--out", str(file))
     assert (again.code, "the file exists" in again.err) == (ExitCode.USAGE, True)
     named = tmp_path / "named.json"
-    hsmctl(world, "sync", "evidence", "--file", str(named), "--with-names")
+    hsmctl(world, "sync", "evidence", "--out", str(named), "--with-names")
     assert json.loads(named.read_text())["keys"][0]["label"] == b"db-kek-003".hex()
 
 

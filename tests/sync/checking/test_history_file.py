@@ -67,16 +67,6 @@ def test_a_key_keeps_the_time_of_the_first_check_that_found_it(history: History)
     assert history.sighted("b") == {}
 
 
-def test_older_versions_can_read_which_keys_an_earlier_check_did_not_see(tmp_path: Path) -> None:
-    file = tmp_path / "history.sqlite"
-    history = SqliteHistory(file)
-    history.record(replace(past_comparison(compare([reading("a", key())]), NOW), replicas=()), frozenset())
-    checked(history, NOW, reading("a", key("old")))
-    checked(history, LATER, reading("a", key("old"), key("new")))
-    with closing(sqlite3.connect(file)) as database:
-        assert database.execute("SELECT label FROM sightings WHERE appeared").fetchall() == [(b"new",)]
-
-
 def test_a_key_that_went_and_came_back_is_new_and_one_that_nobody_could_look_for_is_not(history: History) -> None:
     checked(history, NOW, reading("a", key("x")), reading("b"))
     checked(history, LATER, unreadable("a"), reading("b"))

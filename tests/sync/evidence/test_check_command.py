@@ -113,7 +113,7 @@ def test_a_client_host_that_hangs_leaves_the_counts_too() -> None:
     made, released = world(), threading.Event()
     made.consoles = HangingConsoles(made.consoles.cluster, released)
     made.estate.keys = {HSMS[0]: [5.0] * 30, HSMS[1]: [4.0] * 30, HSMS[2]: [5.0] * 30}
-    ran = check(made, "--deadline", "1s")
+    ran = check(made, "--timeout", "1s")
     released.set()
     assert (ran.code, HSMS[1] in ran.out) == (ExitCode.NO, True)
     assert "timed out" in ran.out
@@ -123,7 +123,7 @@ def test_a_cloudwatch_that_hangs_leaves_what_the_client_host_reports() -> None:
     made, released = world(), threading.Event()
     made.estate.wait = released
     del made.consoles.cluster.users[HSMS[1]]["crypto_user"]
-    ran = check(made, "--via", "host", "--deadline", "1s")
+    ran = check(made, "--via", "host", "--timeout", "1s")
     released.set()
     assert (ran.code, "User crypto_user" in " ".join(ran.out.split())) == (ExitCode.NO, True)
     assert "CloudWatch: timed out" in ran.out
@@ -133,7 +133,7 @@ def test_without_any_answer_in_time_nothing_is_judged() -> None:
     made, released = world(), threading.Event()
     made.estate.wait = released
     made.consoles = HangingConsoles(made.consoles.cluster, released)
-    ran = check(made, "--deadline", "500ms")
+    ran = check(made, "--timeout", "500ms")
     released.set()
     assert (ran.code, ran.out) == (ExitCode.UNKNOWN, "")
 
@@ -195,7 +195,7 @@ def test_a_frozen_hsm_is_named_although_it_keeps_the_client_host_waiting() -> No
     made, released = world(), threading.Event()
     made.estate.sick.add(HSMS[1])
     made.consoles = HangingConsoles(made.consoles.cluster, released)
-    ran = check(made, "--deadline", "1s")
+    ran = check(made, "--timeout", "1s")
     released.set()
     assert (ran.code, HSMS[1] in ran.out) == (ExitCode.UNKNOWN, True)
 

@@ -201,7 +201,7 @@ def test_what_a_check_takes_from_others_is_counted_and_bounded() -> None:
 
 def test_keys_that_there_is_no_time_for_are_not_used() -> None:
     world = World(keys=seed_keys(60))
-    told = hsmctl(world, "sync", "check", "--deep", "--yes", "--deadline", "2s", context=onprem("db-*"))
+    told = hsmctl(world, "sync", "check", "--deep", "--yes", "--timeout", "2s", context=onprem("db-*"))
     assert told.code == ExitCode.UNKNOWN
     assert "not enough time to use 60 keys: at 20 keys per second it takes 3 s" in told.out
     assert world.tokens.used == []
@@ -223,7 +223,7 @@ def test_a_context_without_tokens_cannot_be_compared_and_says_why() -> None:
 
 @pytest.mark.parametrize("deadline", ["soon", "10y", "-1", ""])
 def test_a_deadline_is_a_time(deadline: str) -> None:
-    assert hsmctl(World(), "sync", "check", "--deadline", deadline).code == ExitCode.USAGE
+    assert hsmctl(World(), "sync", "check", "--timeout", deadline).code == ExitCode.USAGE
 
 
 def test_too_few_copies_fail_the_check_though_nothing_differs() -> None:
@@ -278,7 +278,7 @@ def test_aws_that_never_answers_is_given_up_at_the_deadline() -> None:
             return super().clusters(ids)
 
     world.plane = world.aws.plane = Silent(three_hsms())
-    ran = hsmctl(world, "sync", "check", "--deadline", "200ms")
+    ran = hsmctl(world, "sync", "check", "--timeout", "200ms")
     forever.set()
     assert ran.code == ExitCode.UNKNOWN
     assert "AWS: timed out" in ran.err

@@ -10,7 +10,7 @@ unlisted is treated alike, because that can hide a surplus.
     it has left, and its last counts were equal          it ends (`healed_surplus.py`)
     it has left in another way                           something may be lost; only a dismissal ends it
 
-The subject has the topic TOKENS, because a colleague's earlier release could not read a new topic.
+The subject is stored with the topic TOKENS.
 """
 
 from __future__ import annotations
