@@ -11,6 +11,7 @@ from support.command_run import hsmctl
 from support.world import World, customer_ca
 
 from hsmctl.access.io.client_certificate import ClientCertificates
+from hsmctl.base.errors import UsageError
 from hsmctl.base.settings.editor import edit_config
 from hsmctl.base.settings.loader import read
 from hsmctl.cluster.io.approval_bundle import FileBundles
@@ -62,13 +63,25 @@ def default_context(path: Path) -> Callable[[], object]:
     return chosen
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-@pytest.mark.parametrize("kind", [bundle, baseline, anchor, customer_certificate, scenario, snapshot, default_context])
+KINDS = [bundle, baseline, anchor, customer_certificate, scenario, snapshot, default_context]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_file_in_utf_16_is_to_be_saved_as_utf_8(kind, tmp_path):
+    path = tmp_path / "file"
+    read = kind(path)
+    path.write_bytes(path.read_text().encode("utf-16"))
+    with pytest.raises(UsageError) as caught:
+        read()
+    assert caught.value.hint == "save the file as UTF-8"
+
+
+@pytest.mark.parametrize("kind", KINDS)
 def test_a_file_means_the_same_after_a_windows_editor(
-    kind: Callable[[Path], Callable[[], object]], encoding: str, tmp_path: Path
+    kind: Callable[[Path], Callable[[], object]], tmp_path: Path
 ) -> None:
     path = tmp_path / "file"
     read = kind(path)
     before = read()
-    path.write_bytes(path.read_text().replace("\n", "\r\n").encode(encoding))
+    path.write_bytes(path.read_text().replace("\n", "\r\n").encode("utf-8-sig"))
     assert read() == before

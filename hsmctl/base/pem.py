@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_file import decode_text, read_bytes
+from hsmctl.base.text_file import decode_text, read_bytes, zero_bytes_error
 
 _BEGIN = "-----BEGIN "
 _BOUNDARY = re.compile(r"-----(BEGIN|END) ([A-Z0-9#. ]{1,40})-----")
@@ -44,14 +44,14 @@ class PemBlock(NamedTuple):
         return f"-----BEGIN {self.label}-----\n{headers}{body}-----END {self.label}-----\n".encode()
 
 
-def text_of(data: bytes) -> str:
+def text_of(data: bytes, name: str = "the file") -> str:
     """Decode a file's content as text; return an empty string if it is binary.
 
-    PowerShell's `>>` appends UTF-16 to a file in ASCII. PEM has only ASCII, so the zero bytes of the mix are dropped.
+    Raises UsageError for UTF-16, also if PowerShell's `>>` has appended it to a file in ASCII.
     """
-    if _BEGIN.encode() in data and _BEGIN.encode("utf-16-le") in data:
-        data = data.translate(None, b"\x00\xfe\xff")
-    text = decode_text(data, "the file", strict=False).replace("\xa0", " ").rstrip("\0\x1a")
+    if _BEGIN.encode("utf-16-le") in data:
+        raise zero_bytes_error(name)
+    text = decode_text(data, name, strict=False).replace("\xa0", " ").rstrip("\0\x1a")
     return "" if _CONTROL.search(text) else text
 
 
@@ -60,7 +60,7 @@ def pem_blocks(data: bytes, name: str = "the PEM file") -> list[PemBlock]:
 
     Raises UsageError if a block is incomplete or damaged.
     """
-    return list(_parse_blocks(text_of(data), name))
+    return list(_parse_blocks(text_of(data, name), name))
 
 
 def read_certificates(path: Path) -> str:

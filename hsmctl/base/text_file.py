@@ -1,12 +1,12 @@
 """Reads text files as editors, spreadsheets and Windows save them; every reader of text files uses this module.
 
-UTF-8 and UTF-16 are accepted, with or without a byte-order mark. Other encodings are refused, because guessing could
+UTF-8 is accepted, with or without a byte-order mark. Other encodings are refused, because guessing could
 change a name or a password without notice. A file beyond the limit is refused before it is read to the end.
 """
 
 from __future__ import annotations
 
-import codecs
+import re
 import unicodedata
 from pathlib import Path
 from typing import BinaryIO
@@ -14,14 +14,8 @@ from typing import BinaryIO
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import exact_size
 
-_BYTE_ORDER_MARKS = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
-"""The encoding of each byte-order mark. UTF-32 comes first, because its mark begins with that of UTF-16."""
+_UTF_16_START = re.compile(rb"(?:\xff\xfe|\xfe\xff)?\0?(?:[\t\n\r -~]\0){4}")
+"""Four characters of ASCII in UTF-16. Where binary input is allowed, such a file must not pass for it."""
 _LOOKALIKES = frozenset("\u2018\u2019\u201c\u201d\u201e\u2013\u2014\u2212\u2026")
 """Quotes, dashes and dots that word processors put in place of typed ones."""
 
@@ -36,7 +30,7 @@ LARGEST_DOCUMENT = 64 * MIB
 def read_text(path: Path, largest: int = LARGEST) -> str:
     """Return the text of a file, decoded by `decode_text`.
 
-    Raises OSError if it cannot be read, and UsageError if it exceeds `largest` bytes or is not UTF-8 or UTF-16.
+    Raises OSError if it cannot be read, and UsageError if it exceeds `largest` bytes or is not UTF-8.
     """
     return decode_text(read_bytes(path, largest), str(path))
 
@@ -64,29 +58,26 @@ def read_limited(stream: BinaryIO, name: str, largest: int = LARGEST) -> bytes:
 def decode_text(data: bytes, name: str, *, strict: bool = True) -> str:
     """Decode a file's content, drop its byte-order mark, and convert all line ends to newlines.
 
-    Raises UsageError if the encoding is not UTF-8 or UTF-16.
+    Raises UsageError if the encoding is not UTF-8.
 
     Args:
         name: What the error calls the file.
         strict: If false, undecodable bytes are replaced instead. They do not matter in logs or around certificates.
     """
-    mark, encoding = encoding_of(data)
-    data = data[len(mark) :]
+    if _UTF_16_START.match(data) or (strict and b"\0" in data):
+        raise zero_bytes_error(name)
     try:
-        text = data.decode(encoding, "strict" if strict else "replace")
+        text = data.decode("utf-8-sig", "strict" if strict else "replace")
     except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        why = f"line {line} is not {encoding[:6].upper()}: byte 0x{data[error.start]:02x}"
+        line = error.object.count(b"\n", 0, error.start) + 1
+        why = f"line {line} is not UTF-8: byte 0x{error.object[error.start]:02x}"
         raise UsageError(name, why, "save the file as UTF-8") from None
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
-def encoding_of(data: bytes) -> tuple[bytes, str]:
-    """Return the byte-order mark of a text, which can be empty, and its encoding."""
-    return next(
-        ((mark, encoding) for mark, encoding in _BYTE_ORDER_MARKS if data.startswith(mark)),
-        (b"", _guess_encoding(data)),
-    )
+def zero_bytes_error(name: str) -> UsageError:
+    """Return the error for a text that Windows has probably saved as UTF-16."""
+    return UsageError(name, "it has zero bytes, as UTF-16 has", "save the file as UTF-8")
 
 
 def lookalike(text: str) -> str:
@@ -99,10 +90,3 @@ def lookalike(text: str) -> str:
         if blank or char in _LOOKALIKES or unicodedata.east_asian_width(char) == "F":
             return f"U+{ord(char):04X}, {unicodedata.name(char, 'control character').lower()}"
     return ""
-
-
-def _guess_encoding(data: bytes) -> str:
-    """Guess the encoding of a file without a byte-order mark. In UTF-16, every second byte of ASCII is zero."""
-    if len(data) >= 2 and not data[0] and data[1]:
-        return "utf-16-be"
-    return "utf-16-le" if len(data) >= 2 and data[0] and not data[1] else "utf-8"

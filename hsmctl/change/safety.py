@@ -34,7 +34,6 @@ from hsmctl.change.rules.interlock import (
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.precondition import CheckMarks
-from hsmctl.change.rules.shared_inputs import StepHsm
 
 _logger = logging.getLogger(__name__)
 

@@ -141,7 +141,7 @@ class Output:
 
                 if isinstance(self.stdout, io.TextIOWrapper):
                     self.stdout.reconfigure(encoding="utf-8")  # whatever the locale is
-                self.write("\n".join(exposition(view.name, _verdict(view, document), origin, now)))
+                self.write(exposition(view.name, _verdict(view, document), origin, now))
             case Format.JUNIT:
                 from hsmctl.cli.junit_xml import junit_xml
 

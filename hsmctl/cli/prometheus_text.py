@@ -1,13 +1,11 @@
-"""Writes the result of a check in Prometheus's text format (`-o prometheus`), for a textfile collector.
-
-The format is described at prometheus.io under "Exposition formats". The official library is not used, because the
-format is simple and a single run needs no registry.
-"""
+"""Writes the result of a check in Prometheus's text format (`-o prometheus`), for a textfile collector."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime
+
+from prometheus_client import Metric, generate_latest
 
 from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import printable
@@ -16,12 +14,9 @@ from hsmctl.cli.view import AnswerOrigin, MonitoringResult
 _LEVELS = "0 ok, 1 warning, 2 critical, 3 unknown"
 _BEST_FIRST = (NagiosState.OK, NagiosState.WARNING, NagiosState.UNKNOWN, NagiosState.CRITICAL)
 
-_Samples = Mapping[tuple[tuple[str, str], ...], float]
-"""The values of one metric by their escaped labels, so that each series occurs once."""
 
-
-def exposition(name: str, check: MonitoringResult, origin: AnswerOrigin, now: datetime) -> Iterator[str]:
-    """Yield the metrics of a check: its level, its figures, each case's level and durations, and the time.
+def exposition(name: str, check: MonitoringResult, origin: AnswerOrigin, now: datetime) -> str:
+    """Return the metrics of a check: its level, its figures, each case's level and durations, and the time.
 
     A case's `seconds` has its measured durations by name; each name becomes a metric.
 
@@ -32,52 +27,41 @@ def exposition(name: str, check: MonitoringResult, origin: AnswerOrigin, now: da
     prefix = f"hsmctl_{name.replace('.', '_')}"
     origin_labels = {"environment": origin.environment, "account": origin.account or "", "region": origin.region or ""}
     common_labels = {label: value for label, value in origin_labels.items() if value}
-    yield from _metric_lines(
-        f"{prefix}_level", f"State of the check: {_LEVELS}.", {_label_pairs(common_labels): check.level}
-    )
+    gauges = _Gauges()
+    gauges.set(f"{prefix}_level", f"State of the check: {_LEVELS}.", common_labels, check.level)
     for figure, value in check.figures.items():
-        yield from _metric_lines(
-            f"{prefix}_{figure}", f"Number of {figure.replace('_', ' ')}.", {_label_pairs(common_labels): value}
-        )
-    yield from _metric_lines(
-        f"{prefix}_case_level", f"State of each case: {_LEVELS}.", _case_levels(check, common_labels)
-    )
-    for measure in dict.fromkeys(measure for case in check.cases for measure in case.seconds):
-        durations = {
-            _label_pairs({**common_labels, **case.labels}): case.seconds[measure]
-            for case in check.cases
-            if measure in case.seconds
-        }
-        yield from _metric_lines(f"{prefix}_{measure}_seconds", f"Seconds of {measure.replace('_', ' ')}.", durations)
-    yield from _metric_lines(f"{prefix}_time_seconds", "Time of the check, in Unix time.", {(): now.timestamp()})
-
-
-def _case_levels(check: MonitoringResult, common_labels: Mapping[str, str]) -> _Samples:
-    """Return the level of each case; of two cases with the same labels, the worse one counts."""
-    levels: dict[tuple[tuple[str, str], ...], float] = {}
+        gauges.set(f"{prefix}_{figure}", f"Number of {figure.replace('_', ' ')}.", common_labels, value)
+    # Of two cases with the same labels, the worse one counts.
     for case in sorted(check.cases, key=lambda case: _BEST_FIRST.index(case.level)):
-        levels[_label_pairs({**common_labels, **case.labels})] = case.level
-    return levels
+        labels = {**common_labels, **case.labels}
+        gauges.set(f"{prefix}_case_level", f"State of each case: {_LEVELS}.", labels, case.level)
+    for case in check.cases:
+        labels = {**common_labels, **case.labels}
+        for measure, seconds in case.seconds.items():
+            gauges.set(f"{prefix}_{measure}_seconds", f"Seconds of {measure.replace('_', ' ')}.", labels, seconds)
+    gauges.set(f"{prefix}_time_seconds", "Time of the check, in Unix time.", {}, now.timestamp())
+    return generate_latest(gauges).decode().removesuffix("\n")
 
 
-def _metric_lines(name: str, help_text: str, samples: _Samples) -> Iterator[str]:
-    """Yield the HELP and TYPE lines of a gauge and its samples; nothing if it has no samples."""
-    if samples:
-        yield f"# HELP {name} {help_text}"
-        yield f"# TYPE {name} gauge"
-    for labels, value in samples.items():
-        pairs = ",".join(f'{label}="{text}"' for label, text in labels)
-        if pairs:
-            yield f"{name}{{{pairs}}} {value:.15g}"
-        else:
-            yield f"{name} {value:.15g}"
+class _Gauges:
+    """Gauges whose series need not have the same labels, which the library's own do."""
+
+    def __init__(self) -> None:
+        self._series: dict[tuple[str, str], dict[tuple[tuple[str, str], ...], float]] = {}
+
+    def set(self, name: str, help_text: str, labels: Mapping[str, str], value: float) -> None:
+        """Set the value of a series."""
+        self._series.setdefault((name, help_text), {})[tuple(labels.items())] = value
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield the metrics, for the library."""
+        for (name, help_text), series in self._series.items():
+            metric = Metric(name, help_text, "gauge")
+            for labels, value in series.items():
+                metric.add_sample(name, {label: _printable_lines(text) for label, text in labels}, value)
+            yield metric
 
 
-def _label_pairs(labels: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
-    return tuple((label, _escape_label_value(text)) for label, text in labels.items())
-
-
-def _escape_label_value(text: str) -> str:
-    """Escape a label's value. The format has only three escapes, so other control characters become text."""
-    lines = (printable(line.expandtabs()) for line in text.split("\n"))
-    return r"\n".join(line.replace("\\", r"\\").replace('"', r"\"") for line in lines)
+def _printable_lines(text: str) -> str:
+    """The format has an escape for a newline, but none for other control characters, so those become text."""
+    return "\n".join(printable(line.expandtabs()) for line in text.split("\n"))

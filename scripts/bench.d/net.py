@@ -34,7 +34,8 @@ def main() -> None:
         with scratch_lab() as lab:
             lab.up(hsms=hsms, seed_keys=0, network="tgw")
             print(
-                "net collect:", lab.output("net", "collect", "--out", f"{lab.folder}/net.json").partition(": ")[2].strip()
+                "net collect:",
+                lab.output("net", "collect", "--out", f"{lab.folder}/net.json").partition(": ")[2].strip(),
             )
 
 

@@ -19,7 +19,7 @@ PEM = root("one", datetime.now(UTC)).pem
 KEY = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"
 FILES = {
     "der": ssl.PEM_cert_to_DER_cert(PEM),
-    "utf-16": PEM.replace("\n", "\xa0\r\n").encode("utf-16"),
+    "from a mail": PEM.replace("\n", "\xa0\r\n").encode("utf-8-sig"),
     "code page": f"subject=Müller\n{PEM}".encode("cp1252"),
     "one line": PEM.replace("\n", "\\n").encode(),
     "with its key": (KEY + PEM).encode(),

@@ -101,9 +101,10 @@ def test_a_file_that_looks_like_a_mistake_is_refused_before_a_login(tmp_path: Pa
     assert read(SourceKind.COMMAND, "cat", str(path)) == content.partition("\n")[0]
 
 
-def test_a_file_in_utf_16_is_read(tmp_path: Path) -> None:
+def test_a_file_in_utf_16_is_refused(tmp_path: Path) -> None:
     write_private(tmp_path / "pin", "\ufeffpin\r\n".encode("utf-16-le"))
-    assert read(SourceKind.FILE, str(tmp_path / "pin")) == "pin"
+    with pytest.raises(UsageError, match="zero bytes"):
+        read(SourceKind.FILE, str(tmp_path / "pin"))
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o601])

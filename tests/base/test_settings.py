@@ -230,10 +230,9 @@ def test_errors_name_the_file_and_the_key(tmp_path: Path, text: str, what: str, 
     assert "hunter2" not in str(caught.value) + caught.value.hint
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_file_of_a_windows_editor_is_read(tmp_path: Path, encoding: str) -> None:
+def test_a_file_of_a_windows_editor_is_read(tmp_path: Path) -> None:
     path = tmp_path / "config.toml"
-    path.write_bytes('[context.prod]\r\nregion = "eu-central-1"\r\n'.encode(encoding))
+    path.write_bytes('[context.prod]\r\nregion = "eu-central-1"\r\n'.encode("utf-8-sig"))
     assert read(path)["prod"].region == "eu-central-1"
 
 

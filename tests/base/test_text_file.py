@@ -24,15 +24,24 @@ TEXT = "name = 'Müller'\nlast\n"
         codecs.BOM_UTF8 + TEXT.encode(),
         codecs.BOM_UTF8 + TEXT.replace("\n", "\r\n").encode(),
         TEXT.replace("\n", "\r").encode(),
-        codecs.BOM_UTF16_LE + TEXT.encode("utf-16-le"),
-        codecs.BOM_UTF16_BE + TEXT.replace("\n", "\r\n").encode("utf-16-be"),
-        codecs.BOM_UTF32_LE + TEXT.encode("utf-32-le"),
-        TEXT.encode("utf-16-le"),
-        TEXT.encode("utf-16-be"),
     ],
 )
 def test_common_encodings_and_line_ends_are_read(data: bytes) -> None:
     assert decode_text(data, "file") == TEXT
+
+
+@pytest.mark.parametrize("strict", [True, False])
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+def test_utf_16_is_refused(encoding: str, strict: bool) -> None:
+    with pytest.raises(UsageError, match="file: it has zero bytes") as caught:
+        decode_text(TEXT.encode(encoding), "file", strict=strict)
+    assert caught.value.hint == "save the file as UTF-8"
+
+
+def test_a_zero_byte_matters_only_where_all_must_be_text() -> None:
+    assert decode_text(b"a\0", "file", strict=False) == "a\0"
+    with pytest.raises(UsageError, match="zero bytes"):
+        decode_text(b"a\0", "file")
 
 
 @pytest.mark.parametrize("encoding", ["cp1252", "cp850", "mac-roman"])

@@ -105,7 +105,7 @@ def test_sync_check_in_both_formats(capsys: pytest.CaptureFixture[str]) -> None:
 def test_special_characters_are_kept_or_escaped() -> None:
     cases = [Case(labels={"key": ODD}, level=NagiosState.WARNING, says=ODD, seconds={"open_p50": 0.25})]
     check = MonitoringResult(level=NagiosState.WARNING, says=ODD, figures={"keys": 1}, cases=cases)
-    text = "\n".join(exposition("a.b", check, ORIGIN, NOW)) + "\n"
+    text = exposition("a.b", check, ORIGIN, NOW) + "\n"
     label = 'a "quoted" \\ back\nslash \\x1b[2J <&> é \\ud800'
     assert value(samples(text), "hsmctl_a_b_open_p50_seconds", key=label, account="111122223333") == 0.25
     [suite] = ElementTree.fromstring(junit_xml("a.b", check, ORIGIN, NOW))
@@ -120,7 +120,7 @@ def test_cases_with_the_same_labels_count_as_the_worse_one() -> None:
     check = MonitoringResult(
         level=NagiosState.CRITICAL, says="", figures={}, cases=[Case(labels=same, level=level) for level in levels]
     )
-    text = "\n".join(exposition("a.b", check, ORIGIN, NOW)) + "\n"
+    text = exposition("a.b", check, ORIGIN, NOW) + "\n"
     assert value(samples(text), "hsmctl_a_b_case_level", hsm="hsm-1") == NagiosState.CRITICAL
 
 

@@ -83,7 +83,7 @@ def test_ecdsa(world, key):
         der,
         encode_dss_signature(r, ORDER - s),
         base64.encodebytes(der),
-        f"{r:064x}{s:064x}\r\n".encode("utf-16"),
+        f"{r:064x}{s:064x}\r\n".encode("utf-8-sig"),
     ):
         assert verdict(world, key, valid) == "valid"
     numbers = ((0, 0), (r, 0), (0, s), (r, ORDER), (r + ORDER, s), (r, s + ORDER), (s, r), (1, 1))

@@ -48,7 +48,6 @@ def parsed(data: bytes, kind: str = "auto"):
         EC.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, BestAvailableEncryption(b"a passphrase")),
         EC_PEM.replace(b"\n", b"\r\n"),
         b"\xef\xbb\xbf" + EC_PEM,
-        EC_PEM.decode().encode("utf-16"),
         b"-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n" + EC_PEM,
         b"Bag Attributes\n    friendlyName: site\n" + EC_PEM,
         EC.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()),
@@ -63,7 +62,6 @@ def parsed(data: bytes, kind: str = "auto"):
         "headers",
         "crlf",
         "bom",
-        "utf-16",
         "parameters",
         "text before",
         "openssh",
@@ -149,7 +147,7 @@ def test_a_key_of_a_jwk_set_keeps_its_type_and_purpose():
     ("data", "kind", "encoding", "key"),
     [
         (KEK.hex().encode() + b"\n", "generic", "hex", KEK),
-        ("a password\r\n".encode("utf-16"), "generic", "text", b"a password"),
+        ("a password\r\n".encode("utf-8-sig"), "generic", "text", b"a password"),
         (base64.b64encode(KEK[:24]), "aes", "base64", KEK[:24]),
     ],
 )
@@ -177,11 +175,28 @@ def test_random_bytes_that_begin_like_utf_16_are_the_key(value):
     assert secret_bytes(bytes.fromhex(value), "auto", (16, 32)) == bytes.fromhex(value)
 
 
+@pytest.mark.parametrize("encoding", ["auto", "text"])
 @pytest.mark.parametrize(
-    "data",
-    ["\ufeffпароль\n".encode("utf-16-le"), "aпароль\n".encode("utf-16-le"), "пароль\n\0".encode()],
-    ids=["byte-order mark", "two zero bytes", "UTF-8"],
+    "text", ["\ufeffпароль\n", "aпароль\n", KEK.hex()], ids=["byte-order mark", "two zero bytes", "hex"]
 )
-def test_a_line_with_few_zero_bytes_is_still_text(data):
+def test_a_key_in_utf_16_is_refused_unless_its_bytes_are_meant(text, encoding):
+    data = text.encode("utf-16-le")
+    with pytest.raises(UsageError, match="zero bytes"):
+        KeyFormats().parse(data, "generic", Secret, encoding=encoding)
+    assert KeyFormats().parse(data, "generic", Secret, encoding="raw").template["value"] == data
+
+
+def test_random_bytes_that_end_like_utf_16_are_the_key():
+    value = bytes.fromhex("c192c907617129c3b52f9a5b24a20a00")
+    assert secret_bytes(value, "auto", (16, 32)) == value
+
+
+def test_a_private_key_in_utf_16_is_refused():
+    with pytest.raises(UsageError, match="zero bytes"):
+        parsed(EC_PEM.decode().encode("utf-16"))
+
+
+def test_a_line_with_a_zero_byte_is_still_text():
+    data = "пароль\n\0".encode()
     with pytest.raises(UsageError, match="text with a newline"):
         secret_bytes(data, "auto")

@@ -341,20 +341,20 @@ def test_joined_der_and_pem_files_keep_their_chain(site):
     Path("joined").write_bytes(
         der_of("leaf.pem") + as_pem(ISSUING.chain[:1]) + ROOT.chain[0].public_bytes(Encoding.DER)
     )
-    site.key("cert import joined --key web --chain")
-    assert len(stored(site)) == 3
+    assert "save the file as UTF-8" in site.key("cert import joined --key web --chain", (ExitCode.USAGE,)).err
+    assert len(stored(site)) == 0
 
 
 @pytest.mark.parametrize("encodings", [("ascii", "utf-16-le"), ("ascii", "utf-16"), ("utf-16", "ascii")])
-def test_a_file_to_which_powershell_has_appended_keeps_its_chain(site, encodings):
+def test_a_file_to_which_powershell_has_appended_is_refused_whole(site, encodings):
     site.plant("ec", "web")
     issue(site, "leaf.pem")
     first, second = encodings
     Path("joined").write_bytes(
         Path("leaf.pem").read_text().encode(first) + as_pem(ISSUING.chain).decode().encode(second)
     )
-    site.key("cert import joined --key web --chain")
-    assert len(stored(site)) == 3
+    assert "save the file as UTF-8" in site.key("cert import joined --key web --chain", (ExitCode.USAGE,)).err
+    assert len(stored(site)) == 0
 
 
 def test_the_renewal_that_is_offered_for_a_placeholder_stores_the_chain(site):

@@ -180,7 +180,7 @@ def test_a_stored_ca_certificate_makes_a_ca_key(site, maker):
     assert rule()["outcome"] == "broken"
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "latin-1", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "latin-1"])
 def test_a_line_of_text_outside_ascii_needs_its_encoding(site, encoding):
     Path("secret").write_text("correct§horse§battery§staple\n", encoding)
     assert "which encoding" in site.key("import secret --kind generic --label hook", (ExitCode.USAGE,)).err

@@ -152,10 +152,9 @@ def test_a_scenario_that_is_not_there_or_not_a_file_is_named(tmp_path: Path) -> 
         assert cause in ran.err
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_scenario_saved_by_windows_is_played(tmp_path: Path, encoding: str) -> None:
+def test_a_scenario_saved_by_windows_is_played(tmp_path: Path) -> None:
     script = tmp_path / "mine.toml"
-    script.write_bytes('title = "Übung"\r\n[[step]]\r\nsay = "hallo"\r\n'.encode(encoding))
+    script.write_bytes('title = "Übung"\r\n[[step]]\r\nsay = "hallo"\r\n'.encode("utf-8-sig"))
     ran = hsmctl(World(), "lab", "scenario", "play", str(script))
     assert (ran.code, ran.err.splitlines()) == (ExitCode.OK, ["Übung", "hallo"])
 

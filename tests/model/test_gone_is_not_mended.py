@@ -15,7 +15,7 @@ from support.model.true_cluster import OWNERS
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
-from hsmctl.state.rules.memory_file import memory_key, unpack_memory
+from hsmctl.state.rules.memory_file import memory_key
 
 pytestmark = pytest.mark.extended
 

@@ -83,7 +83,7 @@ def test_a_collected_file_is_private_and_gives_the_same_result(tmp_path: Path) -
     world = world_of(scenario("transit-zone"))
     file = tmp_path / "out" / "net.json"
     file.parent.mkdir()
-    ran = net(world, tmp_path, "collect", "--client", "eni-c", "--output", str(file))
+    ran = net(world, tmp_path, "collect", "--client", "eni-c", "--out", str(file))
     assert ran.code == ExitCode.OK
     assert ran.out.startswith(f"✓ {file}: 1 client, 3 HSMs, ")
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
@@ -101,7 +101,7 @@ def test_collect_takes_an_output_format(tmp_path: Path) -> None:
     assert document["data"]["calls"] > 0
     help_text = hsmctl(world, "net", "collect", "--help").out
     assert "--out FILE" in help_text
-    assert "Output format" not in help_text
+    assert "Output format" in help_text
 
 
 @pytest.mark.parametrize("options", [(), ("--exposure",)])

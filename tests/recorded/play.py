@@ -231,7 +231,8 @@ def told(words: list[str], text: str) -> object:
             return {"line": says.partition(" - ")[0].strip()} | dict(re.findall(r"(\w+)=(\d+)", figures))
         case "prometheus":
             samples = re.findall(r"^(\w+)(?:\{(.*)\})? ", text, re.M)
-            return {name: " ".join(re.findall(r'(\w+)="(?:[^"\\]|\\.)*"', labels)) for name, labels in samples}
+            label = re.compile(r'(\w+)="(?:[^"\\]|\\.)*"')
+            return {name: " ".join(sorted(label.findall(labels))) for name, labels in samples}
         case "junit" if text.startswith("<"):
             return {each.tag: " ".join(each.keys()) for each in ElementTree.fromstring(text).iter()}
         case "csv":

@@ -35,7 +35,7 @@ from hsmctl.base.settings.loader import LAB, contexts_in
 from hsmctl.base.settings.toml_text import KeyPath, TomlText
 from hsmctl.base.settings.typed import typed_value, unknown_key
 from hsmctl.base.settings.values import PARSERS, did_you_mean
-from hsmctl.base.text_file import decode_text, encoding_of, read_bytes
+from hsmctl.base.text_file import decode_text, read_bytes
 from hsmctl.base.text_format import shell_word
 from hsmctl.base.waiver import Waiver
 
@@ -420,13 +420,12 @@ def edit_config(path: Path, environ: Mapping[str, str] = os.environ) -> Iterator
     with _lock_folder(path, target.parent):
         data = _read_config(path, target)
         toml_document(decode_text(data, str(path)), str(path))
-        mark, encoding = encoding_of(data)
-        original = data[len(mark) :].decode(encoding)
+        original = data.decode("utf-8-sig")  # with its own line ends
         file = ConfigFile(path, original)
         yield file
         if file.text != original:
             file.warnings += _new_problems(ConfigFile(path, original), file, environ)
-            _replace_file(path, target, data, mark + file.text.encode(encoding))
+            _replace_file(path, target, data, file.text.encode())
             file.was_written = True
 
 

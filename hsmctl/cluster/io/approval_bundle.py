@@ -7,7 +7,6 @@ sign`, either to the file itself or to copies in the same folder.
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 
 from hsmctl.base.errors import Conflict, UsageError
@@ -23,16 +22,9 @@ class FileBundles:
     def write(self, path: str, bundle: ApprovalBundle) -> None:
         """Write the bundle. An earlier bundle is replaced.
 
-        `write_output` replaces a file only if its start matches the pattern `earlier`. So if the file parses as a
-        bundle, the empty pattern is used, which matches anything.
-
         Raises UsageError if the file cannot be written.
         """
-        kind = BUNDLE
-        with suppress(UsageError, Conflict, OSError):
-            if Path(path).is_file() and self.read(path):
-                kind = replace(BUNDLE, earlier=b"")  # a bundle in any encoding, as Windows saves it
-        write_output(Path(path), kind, f"{bundle_text(bundle)}\n".encode())
+        write_output(Path(path), BUNDLE, f"{bundle_text(bundle)}\n".encode())
 
     def read(self, path: str) -> ApprovalBundle:
         """Read a bundle.

@@ -140,9 +140,7 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
 @click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
 @click.option("--out", type=SECRET_PATH, required=True, help="New output file, or - for standard output.")
-@click.option(
-    "--iv", cls=Rare, metavar="HEX", help="IV (nonce) of AES, if the encrypted file does not begin with it."
-)
+@click.option("--iv", cls=Rare, metavar="HEX", help="IV (nonce) of AES, if the encrypted file does not begin with it.")
 @_cipher_options
 @with_token_options
 def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, options: CipherOptions) -> int:

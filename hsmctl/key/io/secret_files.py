@@ -6,12 +6,12 @@ file that can be read in two ways is refused until the operator gives --encoding
 
 from __future__ import annotations
 
-from codecs import BOM_UTF8
+from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Sequence
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import from_base64, from_hex, text_of
-from hsmctl.base.text_file import decode_text, encoding_of
+from hsmctl.base.text_file import decode_text, zero_bytes_error
 
 _MIN_ENCODED_KEY_BYTES = 16
 """Text that decodes to at least this many bytes is probably an encoded key, not a word."""
@@ -32,11 +32,13 @@ def secret_bytes(data: bytes, encoding: str, lengths: Sequence[int] = ()) -> byt
         return data
     if encoding == "text":
         return decode_text(data, "the key file").rstrip("\n").encode()
-    text = text_of(data).strip()
+    text = text_of(data, "the key file").strip()
     if encoding == "auto":
         is_text = text.isascii() and "".join(text.split()).isprintable() and len(text) >= 4
         if is_text:
             return _detect_and_decode(data, text, lengths)
+        if _is_line_in_utf_16(data):
+            raise zero_bytes_error("the key file")
         if _is_line_of_text(data):
             raise _padded_text_error()
         return data
@@ -79,11 +81,14 @@ def _detect_and_decode(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
     return data
 
 
+def _is_line_in_utf_16(data: bytes) -> bool:
+    """Recognize a line outside ASCII, which would otherwise become the key with its zero bytes."""
+    has_second_sign = data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) or data.count(0) > 1
+    return data.endswith((b"\n\0", b"\0\n")) and has_second_sign
+
+
 def _is_line_of_text(data: bytes) -> bool:
     """Recognize what an editor has saved, also in Latin-1. Of random bytes, about half are no UTF-8."""
-    mark, encoding = encoding_of(data)
-    if encoding != "utf-8" and not mark and data.count(0) == 1:  # most random bytes are legible as UTF-16
-        return False
     text = text_of(data)
     characters = "".join(text.split())
     is_legible = characters.isprintable() and 5 * characters.count("\N{REPLACEMENT CHARACTER}") < len(characters)

@@ -235,9 +235,7 @@ def _insert_check(database: sqlite3.Connection, check: PastCheck) -> None:
     )
 
 
-def _update_first_seen(
-    database: sqlite3.Connection, check: PastCheck, keys: frozenset[Identity]
-) -> None:
+def _update_first_seen(database: sqlite3.Connection, check: PastCheck, keys: frozenset[Identity]) -> None:
     """Store the time for keys that are new in the scope, and forget keys that are gone.
 
     No key is forgotten if a replica could not be read, because the key may still be there.
