@@ -24,7 +24,6 @@ from textual.command import Provider
 from textual.screen import Screen
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.secret import is_stored
 from hsmctl.connection import Connection
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.command_palette import CommandProvider
@@ -485,7 +484,7 @@ class HsmctlApp(SessionApp):
             return
         if is_only_cluster:
             self.go(noun, clusters[0])
-        elif len(self.sessions.tokens) == 1 and is_stored(self.sessions.tokens[0].entry.password):
+        elif len(self.sessions.tokens) == 1 and self.sessions.tokens[0].has_stored_pin:
             self.go_to_token(KEY.name, self.sessions.tokens[0])
         else:
             self.go(TOKENS.name, None)

@@ -165,6 +165,24 @@ class Logins:
         """Return whether a crypto user's password is at hand, or the running work may ask for it."""
         return self.has_password(cluster_id, user) or user.lower() in self.users_to_ask(cluster_id)
 
+    def is_stored_for_token(self, entry: TokenEntry) -> bool:
+        """Return whether a token's PIN can be read without a prompt of hsmctl's."""
+        return is_stored(entry.password)
+
+    def check_needs_typing(self, cluster: Cluster) -> bool:
+        """Return whether a check of the cluster would ask for a password, or for the PIN of one of its tokens."""
+        users_are_stored = (
+            self.find(cluster.cluster_id, user).is_stored for user in self.named_users(cluster.cluster_id)
+        )
+        tokens = self._connection.context_of(cluster).tokens
+        return not (all(users_are_stored) and all(map(self.is_stored_for_token, tokens)))
+
+    def store_may_ask(self, cluster: Cluster) -> bool:
+        """Return whether a password of the cluster comes from a keyring or a command, which can open its own dialog."""
+        context = self._connection.context_of(cluster)
+        sources = (context.password, *context.passwords.values(), *(token.password for token in context.tokens))
+        return any(source and source.may_ask for source in sources)
+
     def users_to_ask(self, cluster_id: str) -> tuple[str, ...]:
         """Return the users, in lower case, whose passwords the running check asks for unless they are at hand."""
         if not is_asking(Asking.CHECK | Asking.KEYS):
@@ -225,14 +243,22 @@ class Logins:
         """
         source = None
         if prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD):
-            context = self._connection.context_of(cluster)
-            source = context.password_source(prompt.owner)
-            if source is None and prompt.owner.lower() == context.user.lower() and is_stored(context.password):
-                source = context.password
+            source = self._source_for_change(prompt.owner, cluster)
         secret = self._read(self._answers, source or Source(SourceKind.PROMPT), prompt, cluster)
         if is_stored(source):
             _refuse_whole_pin(prompt.owner, secret)
         return secret
+
+    def is_stored_for_change(self, user: str, cluster: Cluster | str | None) -> bool:
+        """Return whether `secret_for_change` gets the user's present password without a prompt of hsmctl's."""
+        return is_stored(self._source_for_change(user, cluster))
+
+    def _source_for_change(self, user: str, cluster: Cluster | str | None) -> Source | None:
+        context = self._connection.context_of(cluster)
+        source = context.password_source(user)
+        if source is None and user.lower() == context.user.lower() and is_stored(context.password):
+            return context.password
+        return source
 
     def unsaved_password(self, user: str, cluster: Cluster | str) -> Secret:
         """Return a password that a change has set without saving it, whatever source the settings name for the user.

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import section_if_needed
 from hsmctl.base.errors import Conflict, Denied, MfaRequired, UsageError
-from hsmctl.base.secret import Prompt, PromptKind, Secret, is_stored
+from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.settings.hints import FILE
 from hsmctl.change.rules.event import AfterPause
 from hsmctl.change.rules.new_settings import NewSettings
@@ -120,8 +120,7 @@ class Admins(Service):
 
         if access.admin_key:
             yield self.mfa_secret(access)
-        source = self.connection.context_of(access.cluster_id).password_source(access.admin)
-        if not access.admin_sink and not is_stored(source):
+        if not access.admin_sink and not self.connection.logins.is_stored_for_change(access.admin, access.cluster_id):
             yield StepSecret(read=partial(self.password, access), test=log_in, turn=1)
 
     def key_secret(self, place: str) -> StepSecret:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -23,8 +23,7 @@ from hsmctl.base.certificate_signatures import (
 )
 from hsmctl.base.text_format import printable
 from hsmctl.key.io.certificates import certified_key, extension, is_authority
-
-_BACKDATING = timedelta(days=2)
+from hsmctl.state.rules.succession import Issuance, is_issued_later
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,15 +155,12 @@ def is_self_signed(der: bytes) -> bool:
 
 
 def is_newer(der: bytes, other_der: bytes) -> bool:
-    """Return whether a certificate succeeds another of the same key, whose life may be longer.
-
-    A CA backdates what it signs. So a self-signed certificate of the same day, such as keytool's, is never the newer.
-    """
-    first, other = map(x509.load_der_x509_certificate, (der, other_der))
-    lead = first.not_valid_before_utc - other.not_valid_before_utc
-    if abs(lead) <= _BACKDATING and is_root(first) != is_root(other):
-        return is_root(other) and first.not_valid_after_utc > other.not_valid_after_utc
-    return (lead, first.not_valid_after_utc) > (timedelta(), other.not_valid_after_utc)
+    """Return whether a certificate `is_issued_later` than another of the same key."""
+    first, other = (
+        Issuance(certificate.not_valid_before_utc, certificate.not_valid_after_utc, is_root(certificate))
+        for certificate in map(x509.load_der_x509_certificate, (der, other_der))
+    )
+    return is_issued_later(first, other)
 
 
 def is_root(certificate: x509.Certificate) -> bool:

@@ -4,6 +4,10 @@ A path through such a tunnel is only a note in `status`, so a wrong "yes" hides 
 operator has made for the destination speaks for a tunnel: a default route also catches whatever has lost its own route.
 `vpc_path.py` asks before it follows `route` into the appliance. The manual's `limits` says what these rules misjudge.
 Add no further guess to them.
+
+For example, an HSM answers a client on premises at 192.168.1.5, and no gateway serves that site. If the route
+192.168.0.0/16 leads to an instance, a tunnel is POSSIBLE. If the default route leads there instead, while an attached
+gateway may serve the site, the verdict is NEEDS_OWN_ROUTE. If a VPN gateway does serve the site, it is RULED_OUT.
 """
 
 from __future__ import annotations

@@ -1,11 +1,10 @@
 """Converts the results that the releases up to 0.1.0 store into observations.
 
 Those releases store rows of problems on this machine (`ProblemRow`), and the verdicts of sync checks (`PastCheck`).
-`recall` converts both with `with_earlier_releases`, so that a problem which was found before an upgrade, or by a
-colleague with an old release, still shows in `status`.
+`recall` converts both with `with_earlier_releases`, so that a problem which was found before an upgrade still
+shows in `status`.
 
-The old data stays where it is, so such a release can go on using the folder and the bucket. Each item is converted
-once: the `Memory` notes the times of the checks and of the last row that it has.
+Each item is converted once: the `Memory` notes the times of the checks and of the last row that it has.
 """
 
 from __future__ import annotations

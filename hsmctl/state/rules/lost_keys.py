@@ -2,6 +2,10 @@
 
 The HSMs agree about such a key, so a check that passes cannot close its problem. Only one that sees the key again
 can, or a dismissal. The subjects are stored with the topic TOKENS.
+
+For example, a listing of the user `app` and the baseline `keys.json` both miss `invoices`. That makes two findings,
+under the subjects `lost-keys app` and `baseline /path/keys.json`. They are *twins*: one `sync dismiss` ends both, and
+its record in the journal keeps later checks from reporting the key again.
 """
 
 from __future__ import annotations

@@ -2,14 +2,40 @@
 
 Neither the same key nor the same name makes a renewal: a cross-certificate has the key of its root, and the
 certificates of two products can have one subject.
+
+Two questions can have opposite answers. Take a certificate for 2025 to 2030, and one of the same key for 2027 to 2028.
+The second `is_issued_later`, so it is the one to use. But only the first `renews` the other: it outlasts it, and so
+ends its alarm.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import datetime
+from datetime import datetime, timedelta
+from typing import NamedTuple
 
 from hsmctl.state.rules.certificates import SeenCertificate
+
+_BACKDATING = timedelta(days=2)
+
+
+class Issuance(NamedTuple):
+    """What orders the certificates of one key."""
+
+    not_before: datetime
+    not_after: datetime
+    is_self_signed: bool
+
+
+def is_issued_later(first: Issuance, other: Issuance) -> bool:
+    """Return whether a certificate succeeds another of the same key, whose life may be longer.
+
+    A CA backdates what it signs. So a self-signed certificate of the same day, such as keytool's, is never the later.
+    """
+    lead = first.not_before - other.not_before
+    if abs(lead) <= _BACKDATING and first.is_self_signed != other.is_self_signed:
+        return other.is_self_signed and first.not_after > other.not_after
+    return (lead, first.not_after) > (timedelta(), other.not_after)
 
 
 def renews(new: SeenCertificate, old: SeenCertificate, now: datetime) -> bool:

@@ -12,7 +12,6 @@ from collections.abc import Hashable
 from functools import partial
 
 from hsmctl.base.errors import Denied, PinError
-from hsmctl.base.secret import is_stored
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
 from hsmctl.screens.state.background.background_threads import call
@@ -34,7 +33,7 @@ class TokenReader:
         It would unless its settings (`entry`) name a source such as a file, or it has already accepted a PIN in this
         session.
         """
-        return not is_stored(token.entry.password) and token.name not in token.session.opened_tokens
+        return not token.has_stored_pin and token.name not in token.session.opened_tokens
 
     def forget_refusals(self) -> None:
         """Forget which PINs were refused; they may have been corrected.

@@ -1,4 +1,4 @@
-"""Decides from the settings whether a sync check can log in without asking the operator anything.
+"""Decides whether a sync check can log in without asking the operator anything.
 
 The UI starts a check by itself only if no password prompt or keyring dialog can appear.
 """
@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import HsmctlError, NothingTyped
-from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.connection import Connection
 from hsmctl.screens.state.background.asking import NotAsked
@@ -19,14 +18,6 @@ from hsmctl.screens.state.background.background_threads import call
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
-
-
-def needs_typed_password(connection: Connection, cluster: Cluster) -> bool:
-    """Return whether a check of the cluster would ask for a password, or for the PIN of a token that it compares."""
-    cluster_id = cluster.cluster_id
-    sources = [connection.logins.find(cluster_id, user).source for user in connection.logins.named_users(cluster_id)]
-    sources += [token.password for token in connection.context_of(cluster).tokens]
-    return not all(map(is_stored, sources))
 
 
 def may_check_unasked(connection: Connection, cluster: Cluster) -> bool:
@@ -41,10 +32,7 @@ def may_check_unasked(connection: Connection, cluster: Cluster) -> bool:
         return False
     if cluster.is_temporary or not cluster.active_hsms:
         return False
-    sources = (context.password, *context.passwords.values(), *(token.password for token in context.tokens))
-    if any(source and source.may_ask for source in sources):
-        return False
-    return not needs_typed_password(connection, cluster)
+    return not (connection.logins.store_may_ask(cluster) or connection.logins.check_needs_typing(cluster))
 
 
 def why_not_repeated(connection: Connection, cluster: Cluster, *, needs_operator: bool) -> str:
@@ -53,7 +41,7 @@ def why_not_repeated(connection: Connection, cluster: Cluster, *, needs_operator
     After a refusal (`needs_operator`) it may if no password is typed: the refused value is not sent again, and the
     check passes once the store has the current one.
     """
-    if needs_operator and needs_typed_password(connection, cluster):
+    if needs_operator and connection.logins.check_needs_typing(cluster):
         return "a password must be typed"
     if connection.logins.asking_clusters & {cluster.cluster_id, ""}:
         return "a password store may prompt"

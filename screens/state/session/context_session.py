@@ -42,7 +42,6 @@ from hsmctl.screens.state.session.check_logins import (
     PasswordAnswers,
     collect_typed_passwords,
     may_check_unasked,
-    needs_typed_password,
     why_not_repeated,
 )
 from hsmctl.screens.state.session.check_turns import CheckTurns
@@ -111,6 +110,11 @@ class ShownToken(NamedTuple):
     def entry(self) -> TokenEntry:
         """The token's settings."""
         return next(entry for entry in self.session.connection.context.tokens if entry.name == self.name)
+
+    @property
+    def has_stored_pin(self) -> bool:
+        """Whether its PIN can be read without a prompt."""
+        return self.session.connection.logins.is_stored_for_token(self.entry)
 
     @property
     def identity(self) -> tuple[str, str]:
@@ -529,7 +533,7 @@ class ContextSession:
         answers = PasswordAnswers.ANSWERED
         if options and (options.skips_keys or options.names):
             return answers
-        if self._has_hosts_to_check(cluster) and needs_typed_password(self.connection, cluster):
+        if self._has_hosts_to_check(cluster) and self.connection.logins.check_needs_typing(cluster):
             answers = await wait_for(start(partial(collect_typed_passwords, self.connection, cluster.cluster_id)))
         if answers is PasswordAnswers.ANSWERED:
             self._awaiting_password_ids.discard(cluster.cluster_id)
@@ -610,7 +614,7 @@ class ContextSession:
         `_repeat_at`), and no login was refused or left without a password (`needs_operator`).
         """
         was_entered = cluster.cluster_id in self._repeat_at and not self._needs_operator(cluster)
-        return not was_entered and needs_typed_password(self.connection, cluster)
+        return not was_entered and self.connection.logins.check_needs_typing(cluster)
 
     @property
     def has_unchecked_hosts(self) -> bool:
