@@ -8,13 +8,14 @@ from dataclasses import replace
 import pytest
 from support.changes.meanwhile import connect, interrupt
 from support.changes.scenes import END
+from support.changes.stand_in_steps import altered, stand_in
 from support.world import ACCOUNT, CLUSTER, NOW, REGION, World
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.errors import Conflict, Denied, Partial, Unreachable, UsageError
-from hsmctl.change.operations import Playbook, Runner, lock_account
+from hsmctl.change.operations import Playbook, lock_account
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Effect, Plan, Precondition, Step
 
@@ -35,8 +36,8 @@ class Engine:
         self.pause = 0
         """Seconds between the checks of a step and its change."""
         self.done = []
-        runner = Runner(self._run, lambda *_: None, fresh_checks=True)
-        self.playbook = Playbook(dict.fromkeys(("wait", "wait-copy", "change", "destroy"), runner))
+        kind = stand_in(self._run, is_repeatable=True, fresh_checks=True)
+        self.playbook = Playbook(actions=dict.fromkeys(("wait", "wait-copy", "change", "destroy"), kind))
 
     def _run(self, step, _):
         self.world.clock.sleep(self.pause)
@@ -114,10 +115,10 @@ def test_a_step_is_not_sent_if_two_checks_keep_outdating_each_other(engine):
 )
 def test_who_else_is_affected_is_read_although_the_planner_forgot_and_nothing_paused(engine, impact, done):
     in_use = Precondition(what="nobody else uses it", holds=False)
-    runner = replace(engine.playbook.runners["change"], impact=impact, checks=lambda *_: [in_use])
+    kind = altered(engine.playbook.actions["change"], impact=impact, checks=lambda *_: [in_use])
     plan = Plan(title="a change", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=(CHANGE,))
     with suppress(Conflict):
-        list(engine.operations.apply(plan, Playbook({"change": runner}), unattended_since=NOW))
+        list(engine.operations.apply(plan, Playbook(actions={"change": kind}), unattended_since=NOW))
     assert engine.done == done
 
 
@@ -126,16 +127,16 @@ def test_who_else_is_affected_is_read_although_the_planner_forgot_and_nothing_pa
 )
 def test_what_the_planner_has_read_is_read_again_only_after_a_pause(engine, checked, unattended_since, done):
     in_use = Precondition(what="nobody else uses it", holds=False)
-    runner = replace(engine.playbook.runners["change"], impact=Impact.REPLACES, checks=lambda *_: [in_use])
+    kind = altered(engine.playbook.actions["change"], impact=Impact.REPLACES, checks=lambda *_: [in_use])
     plan = Plan(title="a change", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=(CHANGE,))
     plan = replace(plan, checked_actions=(checked,))
     with suppress(Conflict):
-        list(engine.operations.apply(plan, Playbook({"change": runner}), unattended_since=unattended_since))
+        list(engine.operations.apply(plan, Playbook(actions={"change": kind}), unattended_since=unattended_since))
     assert engine.done == done
 
 
 def test_a_step_that_cannot_read_whom_it_affects_does_not_run(engine):
-    engine.playbook = Playbook({"change": replace(engine.playbook.runners["change"], impact=Impact.REPLACES)})
+    engine.playbook = Playbook(actions={"change": altered(engine.playbook.actions["change"], impact=Impact.REPLACES)})
     with pytest.raises(TypeError, match="whom it affects"):
         engine.apply(CHANGE)
 

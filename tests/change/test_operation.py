@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 from support import world
+from support.changes.stand_in_steps import stand_in
 
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Grade
-from hsmctl.change.operations import Operations, Playbook, Runner
+from hsmctl.change.operations import Operations, Playbook
 from hsmctl.change.rules.operation import OperationState, StepResults, StepState
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, plan_from_record
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -82,13 +83,13 @@ class Estate:
 
     @property
     def playbook(self) -> Playbook:
-        looking = Runner(self.run, self.look, lambda step, _: {"before": step.says})
-        runners = {
+        looking = stand_in(self.run, look=self.look, before=lambda step, _: {"before": step.says})
+        actions = {
             ClusterAction.CREATE_HSM: looking,
-            ClusterAction.WAIT_HSM: Runner(self.run),
+            ClusterAction.WAIT_HSM: stand_in(self.run),
             ClusterAction.INITIALIZE: looking,
         }
-        return Playbook(runners, {"truth": self.read})
+        return Playbook(actions=actions, readers={"truth": self.read})
 
     def run(self, step: Step, found: StepResults) -> Generator[str, None, StepResults]:
         if step.action == self.dies_before:
@@ -186,7 +187,7 @@ def test_a_step_that_may_have_happened_is_not_repeated(estate: Estate) -> None:
     estate.dies_after = ClusterAction.CREATE_HSM
     with pytest.raises(Killed):
         list(estate.operations().apply(plan(), estate.playbook))
-    blind = Playbook({action: Runner(estate.run) for action in ACTIONS})
+    blind = Playbook(actions=dict.fromkeys(ACTIONS, stand_in(estate.run)))
     with pytest.raises(Conflict, match="may or may not have run"):
         list(estate.operations().resume("OP1", blind, confirmed=True))
     assert estate.calls == [ClusterAction.CREATE_HSM]
@@ -386,6 +387,6 @@ def test_a_refused_resume_advises_closing_after_the_hint_if_there_is_one(
     estate.dies_before = ClusterAction.CREATE_HSM
     with pytest.raises(Killed):
         list(estate.operations().apply(plan(), estate.playbook))
-    playbook = Playbook({action: Runner(estate.run, estate.look, checks=refuse) for action in ACTIONS})
+    playbook = Playbook(actions=dict.fromkeys(ACTIONS, stand_in(estate.run, look=estate.look, checks=refuse)))
     (check,) = estate.operations().review(estate.operations().find("OP1"), playbook).unmet
     assert check.fix.startswith(f"{beginning} the operation: hsmctl operation abandon")

@@ -8,11 +8,12 @@ from dataclasses import replace
 
 import pytest
 from support import world
+from support.changes.stand_in_steps import stand_in
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 
 from hsmctl.aws.cluster import BackupState, Certificates, ClusterState
 from hsmctl.base.errors import Denied
-from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.hsm_steps import HsmDeletion
 from hsmctl.host.rules.client_check import UNCONFIGURED
@@ -52,7 +53,7 @@ class Region(EmptyRegion):
             for deletion in [HsmDeletion(hsm=hsm.hsm_id, zone=hsm.zone, keep=0, address=hsm.address)]
         ]
         plan = connection.plan("cluster", "park", cluster, steps)
-        list(connection.operations.apply(plan, Playbook({"delete-hsm": Runner(lambda *_: (yield from ()))})))
+        list(connection.operations.apply(plan, Playbook(actions={"delete-hsm": stand_in(lambda *_: (yield from ()))})))
         self.change(hsms=())
 
     def delete_elsewhere(self):

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 from support import world
+from support.changes.stand_in_steps import stand_in
 from support.host.memory_clients import MemoryConsoles
 from support.initialization.certificates import root
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
@@ -19,7 +20,7 @@ from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
-from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
@@ -438,7 +439,7 @@ def test_a_deletion_names_only_hosts_with_addresses_that_the_cluster_had(origina
     plan = replace(
         connection.plan("cluster", "remove", None, (step,)), cluster_id=name if is_named else "cluster-other"
     )
-    list(connection.operations.apply(plan, Playbook({"delete-hsm": Runner(lambda *_: (yield from ()))})))
+    list(connection.operations.apply(plan, Playbook(actions={"delete-hsm": stand_in(lambda *_: (yield from ()))})))
     ran = original.run("cluster", "delete", name, "--confirm", name[-6:])
     assert (ran.code, "app1 still has its addresses" in ran.out, "app1" in ran.out) == (0, is_named, is_named)
 

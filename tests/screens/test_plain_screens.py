@@ -6,12 +6,13 @@ from threading import Event
 from types import SimpleNamespace
 
 import pytest
+from support.changes.stand_in_steps import stand_in
 from support.screens.operation_world import with_operation
 from support.screens.stage import NEVER, PATIENCE, opened, staged
 from support.world import CLUSTER, HSMS, NOW, ZONES, World, aws_context, three_hsms
 
 from hsmctl.app import forms
-from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.plan import Step
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.picks import with_picks
@@ -101,7 +102,7 @@ async def test_an_operation_that_runs_here_is_not_called_interrupted(tmp_path):
         return {}
 
     async with staged(connection, (120, 40), every=NEVER) as stage:
-        change = stage.app.run_worker(stage.app.session.apply(plan, Playbook(runners={"wait": Runner(run=wait)})))
+        change = stage.app.run_worker(stage.app.session.apply(plan, Playbook(actions={"wait": stand_in(wait)})))
         try:
             await stage.until(has_begun.is_set, "the step")
             await assert_running_in_every_view(stage)
