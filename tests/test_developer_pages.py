@@ -10,13 +10,15 @@ from support.world import CLUSTER, HSMS, World, three_hsms
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.manual_pages import DEVELOPER_PAGES, manual_text
-from hsmctl.cluster import hsms
+from hsmctl.change.action import served_by
+from hsmctl.change.operations import Playbook
+from hsmctl.cluster import backups, hsms
 from hsmctl.cluster.commands import hsm
 from hsmctl.posture.rules import backup_rules
 from hsmctl.posture.rules.judge import EVERY_RULE
 
 ROOT = Path(__file__).parents[1]
-COMMAND, RULE, ERROR = re.findall(r"(?s)```python\n(.*?)```", "".join(map(manual_text, DEVELOPER_PAGES)))
+COMMAND, STEP, RULE, ERROR = re.findall(r"(?s)```python\n(.*?)```", "".join(map(manual_text, DEVELOPER_PAGES)))
 
 
 def run_in(module, example, **variables):
@@ -40,6 +42,17 @@ def test_the_new_command_prints_a_table():
 def test_the_new_command_answers_in_json():
     rows = hsmctl(World(), "hsm", "zones", CLUSTER, "--json").document["data"]
     assert rows == [{"zone": member.zone, "hsms": 1} for member in three_hsms().hsms]
+
+
+def test_the_new_step_is_planned_and_run(tmp_path):
+    kind = run_in(backups, STEP)["WaitForBackup"]
+    connection = World().hsmctl(folder=tmp_path)
+    service = connection.use(backups.Backups)
+    step = kind(backup=service.list()[0].backup_id).step("wait until it is READY")
+    plan = connection.plan("backup", "wait", None, (step,))
+    list(connection.operations.apply(plan, Playbook(actions=served_by(service, kind))))
+    (operation,) = connection.operations.all()
+    assert (operation.plan.permissions, operation.left) == (("cloudhsm:DescribeBackups",), ())
 
 
 def test_the_new_rule_is_judged(monkeypatch, tmp_path):

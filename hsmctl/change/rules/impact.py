@@ -17,7 +17,7 @@ REPEAT = "run the same command again"
 
 
 class Impact(Flag):
-    """The effects that a `Runner` declares."""
+    """The effects that an `Action` declares."""
 
     NONE = 0
     """It reads, waits, adds something, or sets a value that can be set back."""
@@ -31,9 +31,9 @@ class Impact(Flag):
     DELETES = auto()
     """It deletes keys, HSMs or backups, or lets backups expire. A hold refuses it."""
     REPLACES = auto()
-    """It overwrites a file, a rule or a policy. The runner's `checks` read who else uses that, if no planner did."""
+    """It overwrites a file, a rule or a policy. The action's `checks` read who else uses that, if no planner did."""
     REMOVES_ACCESS = auto()
-    """It takes trust or access away. The runner's `checks` read who depends on that, if no planner did."""
+    """It takes trust or access away. The action's `checks` read who depends on that, if no planner did."""
 
 
 THROUGH_HOST = Impact.THROUGH_CLI | Impact.THROUGH_LIBRARY

@@ -85,7 +85,7 @@ class StepRecord:
     step: Step
     state: StepState = StepState.PLANNED
     before: StepResults = field(default_factory=dict)
-    """What its runner stored at the start, to find out later whether the step happened."""
+    """What its action stored at the start, to find out later whether the step happened."""
     found: StepResults = field(default_factory=dict)
     """The step's results, once it is done."""
     error: str = ""

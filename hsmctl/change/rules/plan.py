@@ -3,25 +3,21 @@
 A plan only describes a change. `--dry-run` prints it, the confirmation shows it, the journal stores it and the
 operation service runs it.
 
-To add a command that changes something: add its steps to the area's enum of actions, build a `Plan` with the command's
-noun, and give the noun's `Playbook` a runner for each action and a reader for each precondition; `app/plans.py` finds
-the playbook, also for `operation resume`. `inputs` holds everything a step needs, as text and never a secret: the
-journal stores the whole plan, and another process can resume it.
-
-The runner declares its `impact`, from which the guards follow, and the `checks` to repeat after a pause. A step stores
-what was asked, such as "add this account", and applies that to the state that it finds. Its `to_finish` lets it run in
-an outage.
+Each kind of step is an `Action` (`change/action.py`). The `Playbook` of the plan's noun has those, and a reader of each
+precondition; `app/plans.py` finds the playbook, also for `operation resume`. `inputs` holds everything a step needs, as
+text and never a secret: the journal stores the whole plan, and another process can resume it. A step stores what was
+asked, such as "add this account", and applies that to the state that it finds.
 
 A step must mean the same in that process, which can have another folder, other settings or another machine:
 
 - Store every path of this machine with `uses.absolute`, also inside a longer text, and choose defaults when planning.
-- Give the step's `Runner` a `uses` that names its files, client hosts, tokens and settings. The operation stores what
-  these names mean when it starts. It is not resumed if an unfinished step uses a name that now means something else,
-  something of another machine, or a relative path, which earlier versions stored.
+- Let the action's `uses` name its files, client hosts, tokens and settings. The operation stores what these names mean
+  when it starts. It is not resumed if an unfinished step uses a name that now means something else, something of
+  another machine, or a relative path, which earlier versions stored.
 - `uses` leaves out a file that is not needed any more, or whose content is proved by a stored digest. If a plan of an
-  earlier version shows what a relative path meant, the runner's `upgrade` puts that into the step.
+  earlier version shows what a relative path meant, the action's `upgrade` puts that into the step.
 
-If a step can prompt for a password that planning has not asked for, give its `Runner` a `secrets`.
+If a step can prompt for a password that planning has not asked for, name it in `secrets`.
 """
 
 from __future__ import annotations
@@ -106,7 +102,7 @@ class Plan:
     steps: tuple[Step, ...]
     preconditions: tuple[Precondition, ...] = ()
     noun: str = "cluster"
-    """The command group, such as `key`. It selects the playbook, which has the function that runs each kind of step."""
+    """The command group, such as `key`. It selects the playbook, which has the class of each kind of step."""
     subject: str = ""
     """What is changed if it is not a cluster, such as a host or a token."""
     warnings: tuple[str, ...] = ()

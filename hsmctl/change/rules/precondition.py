@@ -4,7 +4,7 @@ A `Precondition` is data, with the result of checking it, and is stored with the
 evaluated when the plan is made. To have it evaluated again before each step, the planner sets `key` to the name of a
 *reader*, a function that takes the precondition and returns it with a new result. The readers are registered in the
 *playbook*, beside the functions that run the steps. A check without a key is repeated by the `checks` of its step's
-runner; `change/safety.py` says when.
+action; `change/safety.py` says when.
 
 The operator can *waive* some failed checks with an option and a reason, as in `--allow-outage REASON`. Such a check is
 `met`, although it does not `hold`.

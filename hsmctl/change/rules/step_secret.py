@@ -1,6 +1,6 @@
 """Declares a password or passphrase that a step of a plan will need.
 
-A prompt can take any time, so the secrets that a runner lists are read before the last checks of its step. The terminal
+A prompt can take any time, so the secrets that an action has are read before the last checks of its step. The terminal
 UI asks for them and tests them even before the operation starts (`app/plan_secrets.py`).
 """
 
