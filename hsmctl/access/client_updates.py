@@ -16,6 +16,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
+from typing import ClassVar
+
+from typing_extensions import override
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_setup import ClientSetups
@@ -30,13 +33,13 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait, outlast_outage
 from hsmctl.base.text_format import list_names
-from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.playbook import Run, checked_by_step
+from hsmctl.change.action import Action, served_by
+from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.client_options import ALLOW_STALE
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import ClusterAddresses
 from hsmctl.change.rules.uses import Uses
@@ -69,18 +72,6 @@ _LAST_ACTIONS = (
     AccessAction.UPDATE_CLIENTS,
 )
 """The steps with which a change of HSMs can end."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class UpdateInputs(Inputs):
-    """The inputs of the step that updates client hosts."""
-
-    hosts: str
-    """Their names, as a JSON list."""
-    leaving: tuple[str, ...] = ()
-    """The ids of the HSMs that later steps delete."""
-    allow_failure: str | None = None
-    """The reason, given to `operation resume`, for going on without the hosts whose update fails."""
 
 
 class RequiredHosts(StrEnum):
@@ -247,25 +238,14 @@ class ClientUpdates(Service):
 
     def extend_playbook(self, playbook: Playbook) -> Playbook:
         """Return the cluster playbook, extended by the update step and by the final report on the hosts."""
-        update = Runner(
-            self._update,
-            lambda _, __: None,
-            uses=_update_uses,
-            impact=Impact.REPLACES,
-            checks=checked_by_step,
-            reasons={ALLOW_STALE: "allow_failure"},
-            upgrade=_upgraded_update,
-        )
-        runners = {**playbook.runners, AccessAction.UPDATE_CLIENTS: update}
-        for action in _LAST_ACTIONS:
-            runners[action] = replace(runners[action], run=partial(self._run_and_report, runners[action].run))
+        actions = {**playbook.actions, **served_by(self, UpdateClients)}
 
         def check_result(plan: Plan, results: StepResults) -> None:
             check_new_hsm_is_reached(plan, results)
             playbook.check_result(plan, results)
             _check_no_host_left_behind(plan, results)
 
-        return replace(playbook, runners=runners, check_result=check_result)
+        return replace(playbook, actions=actions, around_run=self._run_and_report, check_result=check_result)
 
     def _host_names(self, cluster: Cluster) -> tuple[str, ...]:
         return self.connection.host_names(cluster, self.connection.clients.names())
@@ -281,7 +261,7 @@ class ClientUpdates(Service):
                 hosts.unread[name] = outcome.error
             else:
                 hosts.states.append(outcome.value)
-                _classify(hosts, outcome.value, cluster, self._with_listed_ownership(owners, outcome.value, cluster))
+                _classify(hosts, outcome.value, cluster, self.with_listed_ownership(owners, outcome.value, cluster))
         return hosts
 
     def _read_host_with_retry(self, host: str) -> ClientState:
@@ -291,7 +271,7 @@ class ClientUpdates(Service):
         except Unreachable:
             return self.connection.clients.inspect(host)
 
-    def _with_listed_ownership(self, owners: Ownership, state: ClientState, cluster: Cluster) -> Ownership:
+    def with_listed_ownership(self, owners: Ownership, state: ClientState, cluster: Cluster) -> Ownership:
         """Count a host's unknown addresses as this cluster's, if the settings list the host only for it.
 
         A machine without the journal, such as a CI runner, cannot tell otherwise. Only a section that is named by the
@@ -305,67 +285,13 @@ class ClientUpdates(Service):
         # `former` maps an address that no HSM has now to the cluster that had it last.
         return replace(owners, former=dict.fromkeys(_configured_addresses(state), cluster.cluster_id))
 
-    def _update(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Update all hosts at once; it can be repeated.
-
-        Raises:
-            Partial: a host was not updated. The others were.
-        """
-        inputs = UpdateInputs.of(step.inputs)
-        names = json.loads(inputs.hosts)
-        yield f"configuring {list_names(names)}"
-        cluster = self.account.cluster(results["cluster_id"])
-        work = partial(
-            self._update_host, cluster, _remaining_hsms(cluster, inputs.leaving), self.use(ClientSetups).ownership()
-        )
-        outcomes = dict(fan_out(names, work, clock=self.clock))
-        errors = {name: outcome.error for name, outcome in outcomes.items() if isinstance(outcome, Failed)}
-        if errors and inputs.allow_failure:
-            return {_NOT_UPDATED: ", ".join(sorted(errors))}
-        if errors:
-            failed_names = sorted(errors)
-            fix = (
-                "fix what "
-                + Command("client check", *failed_names, cluster=cluster.cluster_id)
-                + f" reports, and resume the operation; to go on without the update, add {ALLOW_STALE} REASON"
-            )
-            raise Partial(f"{list_names(failed_names)} could not be updated", str(errors[failed_names[0]]), fix)
-        return {}
-
-    def _update_host(self, cluster: Cluster, hsms: Sequence[Hsm], owners: Ownership, host: str) -> None:
-        """Write the addresses of these HSMs into the host's entries for the cluster, and read them back.
-
-        Whether a configure tool keeps the client certificate when it gets addresses is UNCONFIRMED. So if an entry had
-        a certificate and has lost it, the certificate is configured again.
-        """
-        client_steps = self.use(ClientSteps)
-        state = self.connection.clients.inspect(host)
-        own_entries = _entries_with_own_tool(
-            self._with_listed_ownership(owners, state, cluster).entries(state, cluster.cluster_id)
-        )
-        outdated = [own_entry for own_entry in own_entries if not _has_exact_addresses(own_entry, hsms)]
-        if not outdated or not hsms:
-            return
-        for own_entry in outdated:
-            addresses = expected_addresses(hsms, own_entry.entry.addresses)
-            client_steps.run(address_step(host, own_entry.component, cluster.cluster_id, addresses))
-        written = _entries_with_own_tool(owners.entries(self.connection.clients.inspect(host), cluster.cluster_id))
-        written_by_path = {own_entry.component.path: own_entry for own_entry in written}
-        for own_entry in outdated:
-            written_entry = written_by_path.get(own_entry.component.path)
-            if written_entry is None or not _has_exact_addresses(written_entry, hsms):
-                raise Partial(f"{host}: {own_entry.component.path}", "it still has other addresses")
-            if own_entry.entry.client_certificate and not written_entry.entry.client_certificate:
-                pair = CertificatePaths(own_entry.entry.client_certificate, own_entry.entry.client_key)
-                client_steps.run(*certificate_steps(host, own_entry.component.name, pair))
-
-    def _run_and_report(self, run: Run, step: Step, results: StepResults) -> Wait[StepResults]:
+    def _run_and_report(self, step: Step, results: StepResults, run: Wait[StepResults]) -> Wait[StepResults]:
         """Run a step; if it is the last of its plan, then read the hosts and add a report to its results.
 
         The last step is recognized by the inputs that `_with_final_report` has added.
         """
-        step_results = yield from run(step, results)
-        if ClusterAddresses.of(step.inputs).cluster_addresses is None:
+        step_results = yield from run
+        if step.action not in _LAST_ACTIONS or ClusterAddresses.of(step.inputs).cluster_addresses is None:
             return step_results
         cluster = yield from outlast_outage(partial(self.account.cluster, results["cluster_id"]), self.clock)
         if not _remaining_hsms(cluster, ()):  # a parked cluster has no addresses to configure
@@ -437,6 +363,98 @@ class ClientUpdates(Service):
         self.use(HostProblems).store(cluster.cluster_id, results)
         if not _outdated_hosts(hosts, hsms) and not left_behind:
             self.use(Rechecks).check(cluster.cluster_id, (Topic.CLIENT, Topic.ADDRESSES))
+
+
+@dataclass(frozen=True, kw_only=True)
+class UpdateClients(Action[ClientUpdates]):
+    """Writes the HSM addresses to all hosts at once. It raises Partial if one was not updated; the others were."""
+
+    action = AccessAction.UPDATE_CLIENTS
+    permissions = ("cloudhsm:DescribeClusters",)
+    impact = Impact.REPLACES
+    is_repeatable = True
+    reasons: ClassVar[Mapping[str, str]] = {ALLOW_STALE: "allow_failure"}
+
+    hosts: str
+    """Their names, as a JSON list."""
+    leaving: tuple[str, ...] = ()
+    """The ids of the HSMs that later steps delete."""
+    allow_failure: str | None = None
+    """The reason, given to `operation resume`, for going on without the hosts whose update fails."""
+
+    @classmethod
+    @override
+    def upgrade(cls, step: Step, plan: Plan, updates: ClientUpdates) -> Step:
+        """Return an update that takes no address from a client that needs the HSM.
+
+        It drops the plan's reason, which was given for hosts that the step leaves out, not for a new failure.
+        """
+        if cls.of(step.inputs).leaving:
+            step = with_check_of_deletion(step, plan)
+        return replace(step, inputs={**step.inputs, "allow_failure": ""})
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterable[Precondition]:
+        """`run` reads whose entries it would replace, right before it writes."""
+        return ()
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return Uses(clients=tuple(json.loads(self.hosts)))
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        names = json.loads(self.hosts)
+        yield f"configuring {list_names(names)}"
+        cluster = self.service.account.cluster(results["cluster_id"])
+        work = partial(
+            self._update_host,
+            cluster,
+            _remaining_hsms(cluster, self.leaving),
+            self.service.use(ClientSetups).ownership(),
+        )
+        outcomes = dict(fan_out(names, work, clock=self.service.clock))
+        errors = {name: outcome.error for name, outcome in outcomes.items() if isinstance(outcome, Failed)}
+        if errors and self.allow_failure:
+            return {_NOT_UPDATED: ", ".join(sorted(errors))}
+        if errors:
+            failed_names = sorted(errors)
+            fix = (
+                "fix what "
+                + Command("client check", *failed_names, cluster=cluster.cluster_id)
+                + f" reports, and resume the operation; to go on without the update, add {ALLOW_STALE} REASON"
+            )
+            raise Partial(f"{list_names(failed_names)} could not be updated", str(errors[failed_names[0]]), fix)
+        return {}
+
+    def _update_host(self, cluster: Cluster, hsms: Sequence[Hsm], owners: Ownership, host: str) -> None:
+        """Write the addresses of these HSMs into the host's entries for the cluster, and read them back.
+
+        Whether a configure tool keeps the client certificate when it gets addresses is UNCONFIRMED. So if an entry had
+        a certificate and has lost it, the certificate is configured again.
+        """
+        client_steps = self.service.use(ClientSteps)
+        state = self.service.connection.clients.inspect(host)
+        own_entries = _entries_with_own_tool(
+            self.service.with_listed_ownership(owners, state, cluster).entries(state, cluster.cluster_id)
+        )
+        outdated = [own_entry for own_entry in own_entries if not _has_exact_addresses(own_entry, hsms)]
+        if not outdated or not hsms:
+            return
+        for own_entry in outdated:
+            addresses = expected_addresses(hsms, own_entry.entry.addresses)
+            client_steps.run(address_step(host, own_entry.component, cluster.cluster_id, addresses))
+        written = _entries_with_own_tool(
+            owners.entries(self.service.connection.clients.inspect(host), cluster.cluster_id)
+        )
+        written_by_path = {own_entry.component.path: own_entry for own_entry in written}
+        for own_entry in outdated:
+            written_entry = written_by_path.get(own_entry.component.path)
+            if written_entry is None or not _has_exact_addresses(written_entry, hsms):
+                raise Partial(f"{host}: {own_entry.component.path}", "it still has other addresses")
+            if own_entry.entry.client_certificate and not written_entry.entry.client_certificate:
+                pair = CertificatePaths(own_entry.entry.client_certificate, own_entry.entry.client_key)
+                client_steps.run(*certificate_steps(host, own_entry.component.name, pair))
 
 
 def _address_results(
@@ -639,26 +657,8 @@ def _with_update_steps(plan: Plan, hosts: _ClassifiedHosts) -> Plan:
 
 def _update_step(names: Sequence[str], leaving_ids: tuple[str, ...]) -> Step:
     which = "the remaining HSMs" if leaving_ids else "all HSMs"
-    return Step(
-        action=AccessAction.UPDATE_CLIENTS,
-        says=f"write the addresses of {which} to {', '.join(names)}",
-        inputs=UpdateInputs(hosts=json.dumps(names), leaving=leaving_ids).stored(),
-        permissions=("cloudhsm:DescribeClusters",),
-    )
-
-
-def _upgraded_update(step: Step, plan: Plan) -> Step:
-    """Return an update that takes no address from a client that needs the HSM.
-
-    It drops the plan's reason, which was given for hosts that the step leaves out, not for a new failure.
-    """
-    if UpdateInputs.of(step.inputs).leaving:
-        step = with_check_of_deletion(step, plan)
-    return replace(step, inputs={**step.inputs, "allow_failure": ""})
-
-
-def _update_uses(step: Step, _: StepResults) -> Uses:
-    return Uses(clients=tuple(json.loads(UpdateInputs.of(step.inputs).hosts)))
+    update = UpdateClients(hosts=json.dumps(names), leaving=leaving_ids)
+    return update.step(f"write the addresses of {which} to {', '.join(names)}")
 
 
 def _cannot_update_checks(hosts: _ClassifiedHosts) -> Iterator[Precondition]:

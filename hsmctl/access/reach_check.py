@@ -15,7 +15,7 @@ from itertools import takewhile
 
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.text_format import list_names
-from hsmctl.change.operations import Playbook
+from hsmctl.change.playbook import Reader
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
@@ -103,14 +103,9 @@ class ReachCheck(Service):
             check = check.waived_by(waivers.get(SafetyCheck.REACH, ""))
         return replace(plan, steps=tuple(_with_check(step, plan, check, inputs) for step in plan.steps))
 
-    def added_to(self, playbook: Playbook) -> Playbook:
-        """Return the playbook, extended to repeat this check and to add it to every deletion that lacks it.
-
-        A playbook holds the functions that run the steps of plans and recheck their preconditions.
-        """
-        return playbook.with_required_check(
-            ClusterAction.DELETE_HSM, SafetyCheck.REACH, self._recheck, _add_missing_check
-        )
+    def readers(self) -> Mapping[str, Reader]:
+        """Return the function that repeats this check."""
+        return {SafetyCheck.REACH: self._recheck}
 
     def _recheck(self, planned: Precondition, results: StepResults) -> Precondition:
         """Repeat the check with the HSMs and paths as they are now; those that earlier steps have created exist.
@@ -230,7 +225,7 @@ def with_check_of_deletion(step: Step, plan: Plan) -> Step:
     if any(check.key == SafetyCheck.REACH for check in step.preconditions):
         return step
     deletion = next(step for step in plan.steps if _leaving_hsm_ids(step, plan))
-    checks = (check for check in _add_missing_check(deletion, plan).preconditions if check.key == SafetyCheck.REACH)
+    checks = (check for check in with_reach_check(deletion, plan).preconditions if check.key == SafetyCheck.REACH)
     return replace(step, preconditions=(*step.preconditions, next(checks)))
 
 
@@ -281,9 +276,11 @@ def _with_check(step: Step, plan: Plan, check: Precondition, inputs: _ReachInput
     return step
 
 
-def _add_missing_check(step: Step, plan: Plan) -> Step:
-    """Add the check to a deletion that was planned without it.
+def with_reach_check(step: Step, plan: Plan) -> Step:
+    """Return a deletion that does not run without the check, whoever planned it.
 
     With no paths, the check holds for now. It only makes `_recheck` read the paths just before the deletion.
     """
+    if any(check.key == SafetyCheck.REACH for check in step.preconditions):
+        return step
     return _with_check(step, plan, no_client_cut_off(plan.target, (), (), ()), _ReachInputs(leaving=()))

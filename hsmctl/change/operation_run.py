@@ -199,7 +199,7 @@ class OperationRun:
             expires = checked_at + _CHECKS_VALID
         run = action.retry if record.changed else action.run
         try:
-            with closing(run(results)) as progress:
+            with closing(self.playbook.around_run(record.step, results, run(results))) as progress:
                 return (yield from self._relay_progress(record, results, progress, expires))
         except HsmctlError as error:
             is_cut_off = isinstance(error, FailedUnanswered) or (isinstance(error, DeviceError) and error.is_cut_off)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from hsmctl.base.errors import Conflict
+from hsmctl.base.polling import Wait
 from hsmctl.change.action import Action, CannotTell, ServedAction
 from hsmctl.change.rules.impact import AFFECTS_OTHERS, Impact
 from hsmctl.change.rules.operation import Operation, StepResults
@@ -143,30 +144,12 @@ class Playbook:
     """Says what has made the rest of a running plan pointless, if anything has. The operation then ends early."""
     sequel: Callable[[Plan, StepResults], Plan | None] = lambda _, __: None
     """Plans what is left to do after an operation has ended early. It runs unasked, so the first plan must name it."""
+    around_run: Callable[[Step, StepResults, Wait[StepResults]], Wait[StepResults]] = lambda _, __, run: run
+    """Adds work to steps of many kinds alike. It gets a recorded step, the earlier results, and the step's own run."""
     afterwards: Callable[[Plan], None] = lambda _: None
     """Called when an operation has finished, and raises nothing; `app/plans.py` sets it."""
     check_result: Callable[[Plan, StepResults], None] = lambda _, __: None
     """Raises Partial if a finished operation has not achieved all that was asked; there is nothing to resume then."""
-
-    def with_required_check(
-        self, action: str, key: str, reader: Reader, add_check: Callable[[Step, Plan], Step]
-    ) -> Playbook:
-        """Return a playbook in which no step of `action` runs without the check `key`, whoever planned it.
-
-        Args:
-            reader: Repeats that check before the step.
-            add_check: Returns the step with the check added; it is called for a step that lacks it.
-        """
-        runner = self.runners[action]
-
-        def upgrade(step: Step, plan: Plan) -> Step:
-            step = runner.upgrade(step, plan)
-            if any(precondition.key == key for precondition in step.preconditions):
-                return step
-            return add_check(step, plan)
-
-        runners = {**self.runners, action: replace(runner, upgrade=upgrade)}
-        return replace(self, runners=runners, readers={**self.readers, key: reader})
 
     def _served(self, step: Step) -> ServedAction:
         return _as_action(self.runners[step.action]) if step.action in self.runners else self.actions[step.action]

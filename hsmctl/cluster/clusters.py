@@ -5,10 +5,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import timedelta
+
+from typing_extensions import override
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -17,7 +19,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.text_format import instant, pluralize
-from hsmctl.change.operations import Runner
+from hsmctl.change.action import Action, ServedAction, served_by
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, StepResults
@@ -29,16 +31,12 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.client_ownership import ownership
 from hsmctl.cluster.rules.cluster_steps import (
     DESCRIBE_PERMISSIONS,
-    AwaitedCluster,
     ClusterCreation,
-    DeletedCluster,
     ModifyInputs,
     NewCluster,
     TagTarget,
-    create_cluster_step,
     step_tags,
-    tag_inputs,
-    wait_cluster_step,
+    with_tags,
 )
 from hsmctl.cluster.rules.creation_checks import (
     RETENTION_DAYS,
@@ -84,9 +82,6 @@ _SDK_WARNING = (
 _ONE_SUBNET_WARNING = (
     "the cluster will have one subnet and none can be added later, so only a restore can reach a second AZ"
 )
-_RESTORE_WAIT = wait_cluster_step("uninitialized", "initialized", "active", says="wait until the cluster is created")
-"""The step that waits for a restored cluster. Its state before the first HSM is UNCONFIRMED, so all three states are
-accepted."""
 
 
 _TIME_LIMIT = timedelta(hours=1)
@@ -97,7 +92,7 @@ _NEVER_READY = (*_DELETION_STATES, ClusterState.DEGRADED)
 
 
 class Clusters(Service):
-    """Plans changes of whole clusters, and runs their steps."""
+    """Plans changes of whole clusters."""
 
     def plan_create(self, wanted: NewCluster, waivers: Waivers) -> Plan:
         """Plan to create a cluster without HSMs, new or from a backup.
@@ -164,7 +159,8 @@ class Clusters(Service):
         """
         if wanted.backup:
             what = f"restore {wanted.backup} to a new cluster"
-            wait = _RESTORE_WAIT
+            # Its state before the first HSM is UNCONFIRMED, so all three states are accepted.
+            wait = wait_cluster_step("uninitialized", "initialized", "active", says="wait until the cluster is created")
             warnings: tuple[str, ...] = _RESTORE_WARNINGS
         else:
             what = "create a cluster"
@@ -190,20 +186,9 @@ class Clusters(Service):
         if has_keys(cluster):
             checks.append(SafetyCheck.RESTORABLE)
         preconditions = self.use(SafetyChecks).before_all(cluster, *checks, waivers=waivers)
-        delete = Step(
-            action=ClusterAction.DELETE_CLUSTER,
-            says=f"delete {name}",
-            effect=Effect.DESTROY,
-            permissions=("cloudhsm:DeleteCluster", "ec2:DeleteSecurityGroup"),
-            preconditions=preconditions,
-        )
-        wait = Step(
-            action=ClusterAction.WAIT_DELETED,
-            says="wait until the cluster is deleted",
-            effect=Effect.WAIT,
-            inputs=DeletedCluster(name=cluster.name, security_group=cluster.security_group).stored(),
-            permissions=DESCRIBE_PERMISSIONS,
-        )
+        delete = DeleteCluster().step(f"delete {name}", *preconditions)
+        deletion = WaitForClusterDeletion(name=cluster.name, security_group=cluster.security_group)
+        wait = deletion.step("wait until the cluster is deleted")
         plan = self.connection.plan("cluster", f"delete {name}", cluster, (delete, wait))
         return self.use(SectionChanges).add_deletion(plan, cluster)
 
@@ -214,14 +199,12 @@ class Clusters(Service):
         """
         if days not in RETENTION_DAYS:
             raise UsageError(f"{days} days", "the backup retention must be 7 to 379 days", "--retention 90")
-        effect = Effect.CHANGE
-        undo_days = 0
+        step = ModifyCluster(change=ModifyInputs(days=days)).step(f"set the backup retention to {days} days")
         refusals: list[Precondition] = []
         warnings: tuple[str, ...] = ()
         if cluster.backup_retention_days is not None and days < cluster.backup_retention_days:
             # Backups that the shorter retention deletes can be restored for 7 days only.
-            effect = Effect.DESTROY
-            undo_days = 7
+            step = replace(step, effect=Effect.DESTROY, undo_days=7)
             warnings = (
                 "older backups will be deleted; to keep some of them, first run "
                 + Command("backup retain", Blank("BACKUP"), cluster=None),
@@ -233,14 +216,6 @@ class Clusters(Service):
                     failures = sources.expiry_refusals(backup, self.clock.now(), days)
                     refusals += (replace(failure, fix=retain) for failure in failures)
                     warnings += tuple(sources.warnings(backup))
-        step = Step(
-            action=ClusterAction.MODIFY_CLUSTER,
-            says=f"set the backup retention to {days} days",
-            effect=effect,
-            undo_days=undo_days,
-            inputs=ModifyInputs(days=days).stored(),
-            permissions=("cloudhsm:ModifyCluster",),
-        )
         title = f"keep the backups of {cluster.cluster_id} for {days} days"
         plan = self.connection.plan("cluster", title, cluster, (step,), tuple(refusals), warnings=warnings)
         return replace(plan, is_redundant=days == cluster.backup_retention_days)
@@ -307,24 +282,15 @@ class Clusters(Service):
     def plan_tag(self, cluster: Cluster, tags: Mapping[str, str]) -> Plan:
         """Plan to set tags of a cluster. A new Name tag also renames its section in the settings."""
         pairs = " ".join(f"{name}={value}" for name, value in tags.items())
-        step = Step(
-            action=ClusterAction.TAG,
-            says=f"set tags {pairs}",
-            inputs=tag_inputs(tags),
-            permissions=("cloudhsm:TagResource",),
-        )
+        step = with_tags(SetTags(target=TagTarget()).step(f"set tags {pairs}"), tags)
         plan = self.connection.plan("cluster", f"tag {cluster.cluster_id}", cluster, (step,))
         plan = replace(plan, is_redundant=tags.items() <= cluster.tags.items())
         return self.use(SectionChanges).add_renaming(plan, cluster, {**cluster.tags, **tags})
 
     def plan_untag(self, cluster: Cluster, names: Sequence[str]) -> Plan:
         """Plan to remove tags from a cluster."""
-        step = Step(
-            action=ClusterAction.UNTAG,
-            says=f"remove tags {' '.join(names)}",
-            inputs=tag_inputs(dict.fromkeys(names, "")),
-            permissions=("cloudhsm:UntagResource",),
-        )
+        removal = RemoveTags(target=TagTarget()).step(f"remove tags {' '.join(names)}")
+        step = with_tags(removal, dict.fromkeys(names, ""))
         plan = self.connection.plan("cluster", f"untag {cluster.cluster_id}", cluster, (step,))
         plan = replace(plan, is_redundant=cluster.tags.keys().isdisjoint(names))
         kept_tags = {name: value for name, value in cluster.tags.items() if name not in names}
@@ -354,32 +320,18 @@ class Clusters(Service):
             limit=timedelta(seconds=seconds),
         )
 
-    def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step."""
-        return {
-            ClusterAction.CREATE_CLUSTER: Runner(
-                self._create_cluster,
-                self._find_created_cluster,
-                self._record_existing_clusters,
-                late=self.connection.grace_time,
-                impact=Impact.NONE,
-                checks=self.check_creation_again,
-            ),
-            ClusterAction.WAIT_CLUSTER: Runner(self._wait_cluster, impact=Impact.NONE),
-            ClusterAction.DELETE_CLUSTER: Runner(
-                self._delete, self._find_deletion, fresh_checks=True, impact=Impact.FINAL | Impact.DELETES
-            ),
-            ClusterAction.WAIT_DELETED: Runner(self._wait_deleted, impact=Impact.NONE),
-            ClusterAction.MODIFY_CLUSTER: Runner(
-                self._modify,
-                self._find_modification,
-                impact=_modification_impact,
-                checks=self._check_modification_again,
-            ),
-            # Setting and removing tags can be repeated without checking whether it has happened.
-            ClusterAction.TAG: Runner(self._tag, lambda *_: None, impact=Impact.NONE),
-            ClusterAction.UNTAG: Runner(self._untag, lambda *_: None, impact=Impact.NONE),
-        }
+    def actions(self) -> Mapping[str, ServedAction]:
+        """Return the kinds of step that change whole clusters."""
+        return served_by(
+            self,
+            CreateCluster,
+            WaitForCluster,
+            DeleteCluster,
+            WaitForClusterDeletion,
+            ModifyCluster,
+            SetTags,
+            RemoveTags,
+        )
 
     def backup(self, name: str) -> Backup:
         """Return the backup with this id or ARN; the backup of another account is accepted without a check.
@@ -396,64 +348,73 @@ class Clusters(Service):
             f"{name} not found", f"no such backup in {self.plane.region}", Command("backup list", cluster=SAME_CLUSTER)
         )
 
-    def check_creation_again(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
-        """Repeat the checks of `plan_create` for a step that creates a cluster."""
-        creation = ClusterCreation.of(steps[0].inputs)
+
+@dataclass(frozen=True, kw_only=True)
+class CreateCluster(Action[Clusters]):
+    """Creates a cluster without HSMs. Its tags are stored beside the fields."""
+
+    action = ClusterAction.CREATE_CLUSTER
+    permissions = (
+        "cloudhsm:CreateCluster",
+        "cloudhsm:TagResource",
+        "ec2:CreateSecurityGroup",
+        "ec2:AuthorizeSecurityGroupEgress",
+        "ec2:AuthorizeSecurityGroupIngress",
+        "ec2:RevokeSecurityGroupEgress",
+        "ec2:DescribeSecurityGroups",
+        "ec2:DescribeSubnets",
+        "iam:CreateServiceLinkedRole",
+    )
+    impact = Impact.NONE
+
+    creation: ClusterCreation
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterable[Precondition]:
         wanted = NewCluster(
-            subnets=creation.subnets,
-            hsm_type=creation.hsm_type,
-            mode=creation.mode,
-            network_type=creation.network_type or "",
-            backup=creation.source_backup or "",
+            subnets=self.creation.subnets,
+            hsm_type=self.creation.hsm_type,
+            mode=self.creation.mode,
+            network_type=self.creation.network_type or "",
+            backup=self.creation.source_backup or "",
         )
-        return self.plan_create(wanted, {SafetyCheck.ZONES: "a subnet cannot change its AZ"}).checks
+        return self.service.plan_create(wanted, {SafetyCheck.ZONES: "a subnet cannot change its AZ"}).checks
 
-    def _check_modification_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
-        """Repeat the checks of a migration, or refuse a retention that has become a shortening without confirmation."""
-        cluster = self.account.cluster(operation.target)
-        change = ModifyInputs.of(steps[0].inputs)
-        if change.days is None:
-            return self.plan_migrate(cluster, change.hsm_type or "", {}).checks
-        plan = self.plan_retention(cluster, change.days)
-        if plan.destructive and not operation.destructive:
-            why = f"it is now {cluster.backup_retention_days} days, so {change.days} days would delete backups"
-            raise Conflict("the backup retention has changed", why, PLAN_AGAIN)
-        return plan.checks
+    @override
+    def before(self, results: StepResults) -> StepResults:
+        """Record the ids of the existing clusters, so that the new one can be recognized later."""
+        self.service.plane.prepare()
+        return {"known_clusters": " ".join(cluster.cluster_id for cluster in self.service.plane.clusters())}
 
-    def _create_cluster(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         yield "calling CreateCluster"
-        creation = ClusterCreation.of(step.inputs)
-        cluster = self.plane.create_cluster(
-            hsm_type=creation.hsm_type,
-            mode=creation.mode,
-            subnets=list(creation.subnets),
-            tags=step_tags(step),
-            network_type=creation.network_type or "",
-            source_backup=creation.source_backup or "",
-            retention_days=creation.retention_days,
+        cluster = self.service.plane.create_cluster(
+            hsm_type=self.creation.hsm_type,
+            mode=self.creation.mode,
+            subnets=list(self.creation.subnets),
+            tags=step_tags(self.planned),
+            network_type=self.creation.network_type or "",
+            source_backup=self.creation.source_backup or "",
+            retention_days=self.creation.retention_days,
         )
         return {"cluster_id": cluster.cluster_id}
 
-    def _record_existing_clusters(self, _: Step, __: StepResults) -> StepResults:
-        """Record the ids of the existing clusters, so that the new one can be recognized later."""
-        self.plane.prepare()
-        return {"known_clusters": " ".join(cluster.cluster_id for cluster in self.plane.clusters())}
-
-    def _find_created_cluster(self, step: Step, results: StepResults) -> StepResults | None:
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
         """Find the cluster that CreateCluster made although its answer was lost, by its type, subnets and name.
 
         Raises:
             Conflict: several new clusters match.
         """
         known_ids = results.get("known_clusters", "").split()
-        creation = ClusterCreation.of(step.inputs)
         new_ids = [
             cluster.cluster_id
-            for cluster in self.plane.clusters()
+            for cluster in self.service.plane.clusters()
             if cluster.cluster_id not in known_ids
-            and cluster.hsm_type == creation.hsm_type
-            and set(cluster.subnets.values()) == set(creation.subnets)
-            and cluster.name in ("", step_tags(step).get("Name", ""))
+            and cluster.hsm_type == self.creation.hsm_type
+            and set(cluster.subnets.values()) == set(self.creation.subnets)
+            and cluster.name in ("", step_tags(self.planned).get("Name", ""))
         ]
         if len(new_ids) > 1:
             raise Conflict(
@@ -465,17 +426,51 @@ class Clusters(Service):
             return {"cluster_id": new_ids[0]}
         return None
 
-    def _wait_cluster(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Wait until the cluster has one of the step's states, and the step's HSM type if it names one."""
-        awaited = AwaitedCluster.of(step.inputs)
-        wanted_states = {ClusterState(state) for state in awaited.state}
-        hsm_type = awaited.hsm_type or ""
-        listed_by = self.clock.monotonic() + _LISTED_WITHIN
+    @property
+    @override
+    def late(self) -> float:
+        return self.service.connection.grace_time
+
+
+def create_cluster_step(new: NewCluster) -> Step:
+    """Return the step that calls CreateCluster."""
+    creation = ClusterCreation(
+        hsm_type=new.hsm_type,
+        mode=new.mode,
+        subnets=new.subnets,
+        network_type=new.network_type or None,
+        retention_days=new.retention_days,
+        source_backup=new.backup or None,
+    )
+    says = f"create a cluster ({new.hsm_type}, {new.mode}) in {pluralize(len(new.subnets), 'subnet')}"
+    return with_tags(CreateCluster(creation=creation).step(says), new.tags)
+
+
+@dataclass(frozen=True, kw_only=True)
+class WaitForCluster(Action[Clusters]):
+    """Waits until the cluster has one of the states, and the HSM type if one is named."""
+
+    action = ClusterAction.WAIT_CLUSTER
+    effect = Effect.WAIT
+    permissions = DESCRIBE_PERMISSIONS
+    usual = timedelta(minutes=4)
+    impact = Impact.NONE
+
+    state: tuple[str, ...]
+    hsm_type: str | None = None
+    limit: float | None = None
+    """Seconds to wait, if not the usual limit."""
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        wanted_states = {ClusterState(state) for state in self.state}
+        hsm_type = self.hsm_type or ""
+        listed_by = self.service.clock.monotonic() + _LISTED_WITHIN
         cluster_id = results["cluster_id"]
 
         def read_cluster() -> Cluster | None:
-            may_be_unlisted = self.clock.monotonic() < listed_by
-            if may_be_unlisted and not self.plane.clusters([cluster_id]):
+            may_be_unlisted = self.service.clock.monotonic() < listed_by
+            if may_be_unlisted and not self.service.plane.clusters([cluster_id]):
                 return None
             return self._viable_cluster(cluster_id)
 
@@ -488,71 +483,21 @@ class Clusters(Service):
             return f"{cluster_id} is {_state_text(cluster, hsm_type)}"
 
         limit = _TIME_LIMIT
-        if awaited.limit is not None:
-            limit = timedelta(seconds=awaited.limit)
+        if self.limit is not None:
+            limit = timedelta(seconds=self.limit)
         yield from poll_until(
-            read_cluster, is_reached, progress, clock=self.clock, every=self.connection.poll_interval, limit=limit
-        )
-        return {}
-
-    def _wait_deleted(self, _: Step, results: StepResults) -> Wait[StepResults]:
-        yield from poll_until(
-            lambda: self.plane.clusters([results["cluster_id"]]),
-            _all_deleted,
-            lambda clusters: f"{clusters[0].cluster_id} is {clusters[0].state.upper()}",
-            clock=self.clock,
-            every=self.connection.poll_interval,
-            limit=_TIME_LIMIT,
-        )
-        return {}
-
-    def _delete(self, _: Step, results: StepResults) -> Wait[StepResults]:
-        yield "calling DeleteCluster"
-        self.plane.delete_cluster(results["cluster_id"])
-        return {}
-
-    def _find_deletion(self, _: Step, results: StepResults) -> StepResults | None:
-        """Report the step as done if the cluster is deleted or being deleted."""
-        clusters = self.plane.clusters([results["cluster_id"]])
-        if all(cluster.state in _DELETION_STATES for cluster in clusters):
-            return {}
-        return None
-
-    def _modify(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        yield "calling ModifyCluster"
-        change = ModifyInputs.of(step.inputs)
-        edits = self.use(AwsClusterEdits)
-        if change.hsm_type is not None:
-            edits.change_type(results["cluster_id"], change.hsm_type)
-        if change.days is not None:
-            edits.set_backup_retention(results["cluster_id"], change.days)
-        return {}
-
-    def _find_modification(self, step: Step, results: StepResults) -> StepResults | None:
-        """Report the step as done if the cluster already has the new setting or is changing to it."""
-        cluster = self.account.cluster(results["cluster_id"])
-        change = ModifyInputs.of(step.inputs)
-        if change.hsm_type is not None:
-            is_done = cluster.state.migrating or cluster.hsm_type == change.hsm_type
-        else:
-            is_done = cluster.backup_retention_days == change.days
-        return {} if is_done else None
-
-    def _tag(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        yield "calling TagResource"
-        self.use(AwsClusterEdits).tag(TagTarget.of(step.inputs).resource or results["cluster_id"], step_tags(step))
-        return {}
-
-    def _untag(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        yield "calling UntagResource"
-        self.use(AwsClusterEdits).untag(
-            TagTarget.of(step.inputs).resource or results["cluster_id"], list(step_tags(step))
+            read_cluster,
+            is_reached,
+            progress,
+            clock=self.service.clock,
+            every=self.service.connection.poll_interval,
+            limit=limit,
         )
         return {}
 
     def _viable_cluster(self, cluster_id: str) -> Cluster:
         """Return the cluster; raises Conflict if it is deleted, or DEGRADED while AWS changes no HSM."""
-        cluster = self.account.cluster(cluster_id)
+        cluster = self.service.account.cluster(cluster_id)
         may_recover = cluster.state is ClusterState.DEGRADED and not all(hsm.state.settled for hsm in cluster.hsms)
         if cluster.state in _NEVER_READY and not may_recover:
             why = cluster.message or "AWS gave no reason"
@@ -560,11 +505,145 @@ class Clusters(Service):
         return cluster
 
 
-def _modification_impact(step: Step) -> Impact:
-    """Return the impact: a shorter retention lets backups expire, and a migration replaces every HSM."""
-    if step.effect is Effect.DESTROY:
-        return Impact.FINAL | Impact.DELETES
-    return Impact.NONE
+def wait_cluster_step(*states: str, says: str = "") -> Step:
+    """Return the step that waits for one of these cluster states; `says` replaces its description."""
+    return WaitForCluster(state=states).step(says or f"wait until the cluster is {states[0].upper()}")
+
+
+class DeleteCluster(Action[Clusters]):
+    """Deletes a cluster without HSMs."""
+
+    action = ClusterAction.DELETE_CLUSTER
+    effect = Effect.DESTROY
+    permissions = ("cloudhsm:DeleteCluster", "ec2:DeleteSecurityGroup")
+    impact = Impact.FINAL | Impact.DELETES
+    fresh_checks = True
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield "calling DeleteCluster"
+        self.service.plane.delete_cluster(results["cluster_id"])
+        return {}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        """Report the step as done if the cluster is deleted or being deleted."""
+        clusters = self.service.plane.clusters([results["cluster_id"]])
+        if all(cluster.state in _DELETION_STATES for cluster in clusters):
+            return {}
+        return None
+
+
+@dataclass(frozen=True, kw_only=True)
+class WaitForClusterDeletion(Action[Clusters]):
+    """Waits until the cluster is deleted. Its fields keep what AWS then no longer describes."""
+
+    action = ClusterAction.WAIT_DELETED
+    effect = Effect.WAIT
+    permissions = DESCRIBE_PERMISSIONS
+    impact = Impact.NONE
+
+    name: str = ""
+    security_group: str = ""
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield from poll_until(
+            lambda: self.service.plane.clusters([results["cluster_id"]]),
+            _all_deleted,
+            lambda clusters: f"{clusters[0].cluster_id} is {clusters[0].state.upper()}",
+            clock=self.service.clock,
+            every=self.service.connection.poll_interval,
+            limit=_TIME_LIMIT,
+        )
+        return {}
+
+
+@dataclass(frozen=True, kw_only=True)
+class ModifyCluster(Action[Clusters]):
+    """Changes the HSM type or the backup retention. The planner says whether that destroys something."""
+
+    action = ClusterAction.MODIFY_CLUSTER
+    permissions = ("cloudhsm:ModifyCluster",)
+
+    change: ModifyInputs
+
+    @property
+    @override
+    def impact(self) -> Impact:
+        """A shorter retention lets backups expire, and a migration replaces every HSM."""
+        return Impact.FINAL | Impact.DELETES if self.planned.effect is Effect.DESTROY else Impact.NONE
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Repeat the checks of a migration, or refuse a retention that has become a shortening without confirmation."""
+        cluster = self.service.account.cluster(operation.target)
+        change = self.change
+        if change.days is None:
+            return self.service.plan_migrate(cluster, change.hsm_type or "", {}).checks
+        plan = self.service.plan_retention(cluster, change.days)
+        if plan.destructive and not operation.destructive:
+            why = f"it is now {cluster.backup_retention_days} days, so {change.days} days would delete backups"
+            raise Conflict("the backup retention has changed", why, PLAN_AGAIN)
+        return plan.checks
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield "calling ModifyCluster"
+        edits = self.service.use(AwsClusterEdits)
+        if self.change.hsm_type is not None:
+            edits.change_type(results["cluster_id"], self.change.hsm_type)
+        if self.change.days is not None:
+            edits.set_backup_retention(results["cluster_id"], self.change.days)
+        return {}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        """Report the step as done if the cluster already has the new setting or is changing to it."""
+        cluster = self.service.account.cluster(results["cluster_id"])
+        if self.change.hsm_type is not None:
+            is_done = cluster.state.migrating or cluster.hsm_type == self.change.hsm_type
+        else:
+            is_done = cluster.backup_retention_days == self.change.days
+        return {} if is_done else None
+
+
+@dataclass(frozen=True, kw_only=True)
+class _TagAction(Action[Clusters]):
+    """A step that changes tags, which are stored beside the fields."""
+
+    impact = Impact.NONE
+    is_repeatable = True
+
+    target: TagTarget
+
+
+class SetTags(_TagAction):
+    """Sets tags."""
+
+    action = ClusterAction.TAG
+    permissions = ("cloudhsm:TagResource",)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield "calling TagResource"
+        self.service.use(AwsClusterEdits).tag(self.target.resource or results["cluster_id"], step_tags(self.planned))
+        return {}
+
+
+class RemoveTags(_TagAction):
+    """Removes tags."""
+
+    action = ClusterAction.UNTAG
+    permissions = ("cloudhsm:UntagResource",)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield "calling UntagResource"
+        self.service.use(AwsClusterEdits).untag(
+            self.target.resource or results["cluster_id"], list(step_tags(self.planned))
+        )
+        return {}
 
 
 def _check_restorable(backup: Backup, wanted: NewCluster) -> None:
@@ -584,28 +663,16 @@ def _check_restorable(backup: Backup, wanted: NewCluster) -> None:
 
 
 def _migrate_step(hsm_type: str, preconditions: tuple[Precondition, ...]) -> Step:
-    return Step(
-        action=ClusterAction.MODIFY_CLUSTER,
-        says=f"start the migration to {hsm_type}",
-        effect=Effect.DESTROY,
-        inputs=ModifyInputs(hsm_type=hsm_type).stored(),
-        states=frozenset({ClusterState.ACTIVE}),
-        permissions=("cloudhsm:ModifyCluster",),
-        preconditions=preconditions,
-    )
+    migration = ModifyCluster(change=ModifyInputs(hsm_type=hsm_type))
+    step = migration.step(f"start the migration to {hsm_type}", *preconditions)
+    return replace(step, effect=Effect.DESTROY, states=frozenset({ClusterState.ACTIVE}))
 
 
 def _wait_migrated_step(hsm_type: str, hsm_count: int) -> Step:
     """Return the step that waits for a migration. It gives up after three times the usual duration."""
-    limit = _MIGRATION_TIME_PER_HSM * max(1, hsm_count) * 3
-    return Step(
-        action=ClusterAction.WAIT_CLUSTER,
-        says=f"wait until the cluster is ACTIVE with {hsm_type} HSMs",
-        effect=Effect.WAIT,
-        inputs=AwaitedCluster(state=("active",), hsm_type=hsm_type, limit=limit.total_seconds()).stored(),
-        permissions=DESCRIBE_PERMISSIONS,
-        usual=_MIGRATION_TIME_PER_HSM * max(1, hsm_count),
-    )
+    usual = _MIGRATION_TIME_PER_HSM * max(1, hsm_count)
+    wait = WaitForCluster(state=("active",), hsm_type=hsm_type, limit=(usual * 3).total_seconds())
+    return replace(wait.step(f"wait until the cluster is ACTIVE with {hsm_type} HSMs"), usual=usual)
 
 
 def _all_deleted(clusters: Sequence[Cluster]) -> bool:

@@ -1,81 +1,47 @@
-"""Plans and runs changes of a cluster's HSMs: add, remove, replace and scale.
-
-Steps count the HSMs in a zone instead of relying on ids, because CloudHSM can replace an HSM at any time.
-
-Results map names to strings. `cluster_id` is the cluster. `hsm_0`, `hsm_1` and so on (a step's `creation.name`) are the
-ids of the new HSMs. `known_hsms` and `known_backups` are the ids, separated by blanks, that existed before a request
-was sent.
-"""
+"""Plans changes of a cluster's HSMs: add, remove, replace and scale. Their steps are in `hsm_actions.py`."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from datetime import timedelta
 from functools import partial
-from http import HTTPStatus
-from typing import TypeVar
 
-from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
-from hsmctl.aws.errors import CloudHsmRefusal, http_status, is_refused_as_sent
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, HsmctlError, Unreachable, UsageError
-from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import fan_out as in_parallel
-from hsmctl.base.polling import Wait, outlast_outage, poll_until
-from hsmctl.base.settings.clients import has_client_host
+from hsmctl.aws.cluster import Cluster, Hsm, HsmState, check_may_create_hsm
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import list_names, pluralize
-from hsmctl.change.operations import Runner
-from hsmctl.change.rules.event import AfterPause
-from hsmctl.change.rules.impact import Impact
-from hsmctl.change.rules.interlock import UNCHECKED_WAIVER, SafetyCheck
-from hsmctl.change.rules.operation import NotAccepted, Operation, OperationFailed, StepResults
+from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition, Step
-from hsmctl.change.storage import HOLD_SET
+from hsmctl.cluster.hsm_actions import (
+    CheckClientAddresses,
+    WaitForBackup,
+    add_steps,
+    catch_up_step,
+    compare_counts_step,
+    create_step,
+    remove_steps,
+    wait_step,
+)
 from hsmctl.cluster.hsm_quota import HsmQuota
 from hsmctl.cluster.past_doubts import PastDoubts
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.client_ownership import ownership
 from hsmctl.cluster.rules.hsm_steps import (
-    AwaitedCounts,
     FinalSize,
     HsmCreation,
-    HsmDeletion,
-    add_steps,
-    catch_up_step,
-    check_clients_step,
-    check_created,
     check_may_add,
-    compare_counts_step,
-    create_step,
     degraded_hsms,
-    hsm_deletions,
-    remove_steps,
-    unexpected_size,
-    wait_backup_step,
-    wait_step,
     with_final_size,
     with_old_addresses,
 )
-from hsmctl.cluster.rules.orders import (
-    FOLLOWS_FAILURE,
-    HELD_FOR_KEYS,
-    UnansweredOrder,
-    has_last_order_failed,
-    unanswered_orders,
-)
-from hsmctl.cluster.rules.parking import address_advice, old_addresses
-from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, has_keys_on_hsms, newest_ready
+from hsmctl.cluster.rules.parking import old_addresses
+from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, has_keys_on_hsms
 from hsmctl.cluster.rules.scale import ZoneChoice, balanced_counts, hsm_counts, scale_change
 from hsmctl.cluster.rules.staying import HsmLife, failed_hsm_ids, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
 from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
-from hsmctl.state.recall import do_keys_differ
-
-T = TypeVar("T")
 
 DOCUMENTED_MAX_HSMS = 28
 """Documented maximum of HSMs in a cluster (user guide, limits). hsmctl warns above it."""
@@ -91,13 +57,10 @@ _NO_SIGN_OF_LIFE = (
     "nothing shows that the HSMs work, and keys are lost if they do not: "
     "no client host tells, and CloudWatch has no recent metric"
 )
-_TIME_LIMIT = timedelta(hours=1)
-_REPLACED_WITHIN = timedelta(minutes=10)
-"""How long to wait for the replacement of an HSM that disappeared; AWS documents no figure."""
 
 
 class Hsms(Service):
-    """Plans changes of the HSMs of a cluster, and runs their steps."""
+    """Plans changes of the HSMs of a cluster."""
 
     def plan_add(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers, *, are_named: bool = False) -> Plan:
         """Plan to add one HSM in each of `zones`, one after the other; a zone can be repeated.
@@ -212,43 +175,12 @@ class Hsms(Service):
             steps = self._add_then_delete(cluster, hsm, waivers)
         return self.plan_of_steps(title, cluster, steps, leaving=[hsm], joining=1, deletes_first=keep_ip)
 
-    def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step."""
-        return {
-            ClusterAction.CREATE_HSM: Runner(
-                self._create,
-                self._find_creation,
-                self._record_existing_hsms,
-                late=self.connection.grace_time,
-                impact=Impact.NONE,
-                checks=self._check_quota_again,
-            ),
-            ClusterAction.WAIT_HSM: Runner(self._wait_active, impact=Impact.NONE),
-            ClusterAction.DELETE_HSM: Runner(
-                self._delete,
-                self._find_deletion,
-                self._record_existing_backups,
-                fresh_checks=True,
-                impact=Impact.FINAL | Impact.DELETES,
-                checks=self._check_target_again,
-            ),
-            ClusterAction.WAIT_GONE: Runner(self._wait_gone, impact=Impact.NONE),
-            ClusterAction.WAIT_COUNTS: Runner(
-                self._wait_counts,
-                impact=Impact.NONE,
-                upgrade=_with_leaving_hsms,
-                reasons={UNCHECKED_WAIVER: "allow_unequal"},
-            ),
-            ClusterAction.WAIT_BACKUP: Runner(self._wait_backup, impact=Impact.NONE),
-            ClusterAction.CHECK_ADDRESSES: Runner(self._check_clients, impact=Impact.NONE),
-        }
-
     def _addition_steps(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers) -> tuple[Step, ...]:
         """Return the steps that add HSMs. After parking they ask for the old addresses, which clients still know."""
         addresses = self.old_addresses(cluster)
         steps = with_old_addresses(add_steps(cluster, zones, self._health_checks(cluster, waivers)), addresses)
         if has_keys(cluster) and not existing_hsms(cluster):
-            return (*steps, check_clients_step())
+            return (*steps, CheckClientAddresses().step("check which clients need new addresses"))
         return steps
 
     def _add_then_delete(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
@@ -325,7 +257,8 @@ class Hsms(Service):
             preconditions = tuple(map(_without_advice_to_buy, preconditions))
         steps = remove_steps(cluster, hsms, preconditions, joining, to_nothing=to_nothing)
         if to_nothing and working:
-            return (*steps, wait_backup_step(cluster))
+            wait = WaitForBackup(cluster=cluster.cluster_id)
+            return (*steps, wait.step("wait until the new backup is READY, and record its ID"))
         return steps
 
     def _health_checks(
@@ -398,351 +331,6 @@ class Hsms(Service):
             return ""
         return f"{added_hsms * self.context.price_per_hour:+.2f} USD per hour"
 
-    def _check_quota_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
-        cluster = self.account.cluster(operation.target)
-        creations = (HsmCreation.of(step.inputs) for step in steps)
-        missing = sum(len(existing_hsms(cluster, creation.zone)) < creation.wanted for creation in creations)
-        quota_checks, _warnings = self.use(HsmQuota).check(missing)
-        return quota_checks
-
-    def _record_existing_hsms(self, step: Step, results: StepResults) -> StepResults:
-        """Record the ids of the zone's HSMs, to recognize the new one later, and those of the cluster, for its size."""
-        self.plane.prepare()
-        hsms = existing_hsms(self.account.cluster(results["cluster_id"]))
-        zone = HsmCreation.of(step.inputs).zone
-        before = {
-            "known_hsms": " ".join(hsm.hsm_id for hsm in hsms if hsm.zone == zone),
-            "cluster_hsms": " ".join(hsm.hsm_id for hsm in hsms),
-        }
-        if has_last_order_failed(results["cluster_id"], zone, self.connection.operations.current(), self.clock.now()):
-            before[FOLLOWS_FAILURE] = "yes"
-        keys_differ = do_keys_differ(self.connection.history, results["cluster_id"], self.clock.now())
-        if keys_differ or self._is_held_for_keys(results["cluster_id"]):
-            before[HELD_FOR_KEYS] = "yes"
-        return before
-
-    def _is_held_for_keys(self, cluster_id: str) -> bool:
-        """Return whether the cluster is known to have a hold that was set while its keys differed."""
-        last_holds = (record for record in self.journal.summary().records if record["kind"] == HOLD_SET)
-        if not any(hold.get("cluster") == cluster_id and hold.get("for_keys") for hold in last_holds):
-            return False
-        try:
-            return self.connection.holds.of(cluster_id) is not None
-        except HsmctlError:  # it only labels the order, which may be urgent
-            return False
-
-    def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Create an HSM, unless the zone already has the wanted number."""
-        creation = HsmCreation.of(step.inputs)
-        yield from self._await_earlier_orders(results["cluster_id"], creation.zone)
-        return (yield from self._order(creation, results))
-
-    def _order(
-        self, creation: HsmCreation, results: StepResults, *, was_refused: bool = False, was_throttled: bool = False
-    ) -> Wait[StepResults]:
-        """Call CreateHsm, and once more if that has surely brought no HSM.
-
-        A second refusal gives up the address from before parking, and then the zone, unless it may be a short one.
-        """
-        cluster = self.account.cluster(results["cluster_id"])
-        if creation.needed_for:
-            self.use(Successors).find_hsm(cluster, creation.needed_for)
-        hsms = existing_hsms(cluster, creation.zone)
-        if len(hsms) >= creation.wanted:
-            yield f"{creation.zone} has {len(hsms)} HSMs already"
-            return {}
-        yield "calling CreateHsm"
-        try:
-            hsm = self.plane.create_hsm(cluster.cluster_id, creation.zone, creation.address or creation.old_address)
-        except HsmctlError as error:
-            zones = self.use(HsmZones)
-            is_not_accepted = isinstance(error, Unreachable) and http_status(error) == HTTPStatus.BAD_REQUEST
-            is_refused = is_refused_as_sent(error)
-            is_throttled = is_not_accepted and not is_refused
-            if (is_refused and not was_refused) or (is_throttled and not was_throttled):
-                self.clock.sleep(self.connection.poll_interval)
-                yield AfterPause(f"AWS refused the order ({error.why}); trying again")
-                was_refused |= is_refused
-                was_throttled |= is_throttled
-                return (yield from self._order(creation, results, was_refused=was_refused, was_throttled=was_throttled))
-            is_repeated = FOLLOWS_FAILURE in results
-            if not (creation.address or is_repeated):
-                zones.check_first_failure(error, cluster, creation)
-            if creation.old_address and zones.may_refuse_address(error, cluster):
-                yield f"AWS refused the order for {creation.old_address} ({error.why}); requesting any free address"
-                anywhere = replace(creation, old_address=None)
-                # DEGRADED may be the true cause. If that ended before a repetition, a free address would be lost.
-                is_last = cluster.state is ClusterState.DEGRADED
-                return (yield from self._order(anywhere, results, was_refused=is_last, was_throttled=is_last))
-            if not creation.address:
-                zones.check_failure(error, cluster, creation, is_repeated=is_repeated)
-            if isinstance(error, CloudHsmRefusal) and (yield from self._outlast_replacement(cluster)):
-                return (yield from self._order(creation, results))
-            if is_not_accepted:
-                raise NotAccepted(error.what, error.why, error.hint) from error.__cause__
-            raise
-        return {creation.name: hsm.hsm_id}
-
-    def _await_earlier_orders(self, cluster_id: str, zone: str) -> Wait[None]:
-        """Wait until no order of another operation can still bring an HSM; raise Conflict if one does in another AZ."""
-        grace = timedelta(seconds=self.connection.grace_time)
-
-        def arrival(order: UnansweredOrder) -> Hsm | None:
-            cluster = self.account.cluster(cluster_id)
-            return order.arrival(cluster, self.use(Successors).own_roster(cluster))
-
-        for order in unanswered_orders(cluster_id, self.connection.operations.current()):
-            deadline = min(order.sent_by, self.clock.now()) + grace
-            if self.clock.now() >= deadline or arrival(order):
-                continue
-            look = partial(arrival, order)
-            while not (hsm := (yield from outlast_outage(look, self.clock))) and self.clock.now() < deadline:
-                yield f"an earlier order in {order.zone} may still complete; waiting until {deadline:%H:%M:%S} UTC"
-                self.clock.sleep(max(1.0, self.connection.poll_interval))
-            if hsm and hsm.zone != zone:
-                why = f"an earlier order has brought {hsm.hsm_id} in {hsm.zone} after all"
-                raise Conflict("no further HSM was ordered", why, Command("status", cluster=cluster_id))
-            if hsm is None:
-                yield AfterPause("the earlier order has brought no HSM")
-
-    def _outlast_replacement(self, cluster: Cluster) -> Wait[bool]:
-        """Wait until AWS has finished replacing an HSM, during which it may refuse others; False if it is not."""
-
-        def read_successors() -> list[Hsm]:
-            present = self.account.cluster(cluster.cluster_id)
-            return self.use(Successors).own_roster(present).coming_successors(present)
-
-        if not read_successors():
-            return False
-        yield from self._poll_until(read_successors, lambda hsms: not hsms, lambda _: "AWS is replacing an HSM first")
-        return True
-
-    def _find_creation(self, step: Step, results: StepResults) -> StepResults | None:
-        """Return the step's results if the zone has enough HSMs: CreateHsm worked although its answer was lost."""
-        creation = HsmCreation.of(step.inputs)
-        cluster = self.account.cluster(results["cluster_id"])
-        hsms = existing_hsms(cluster, creation.zone)
-        if len(hsms) < creation.wanted:
-            return None
-        known_ids = set(results.get("known_hsms", "").split())
-        roster = self.use(Successors).roster(cluster)
-        unknown_hsms = (hsm for hsm in hsms if known_ids.isdisjoint(roster.line_of(hsm.hsm_id)))
-        new_hsms = sorted(unknown_hsms, key=_is_past_creation)
-        if new_hsms:
-            return {creation.name: new_hsms[0].hsm_id}
-        return {}
-
-    def _wait_active(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Wait until the zone has the wanted number of ACTIVE HSMs, also if CloudHSM replaces one meanwhile.
-
-        The wait fails if AWS could not create the new HSM (`check_created`), or if the zone has had too few HSMs for
-        ten minutes on end.
-        """
-        creation = HsmCreation.of(step.inputs)
-        zone = creation.zone
-        wanted = creation.wanted
-        hsm_id = results.get(creation.name, "")
-        missing_since = list[float]()
-        is_held = partial(self._is_held_for_keys, results["cluster_id"])
-
-        def read_cluster() -> Cluster:
-            cluster = self.account.cluster(results["cluster_id"])
-            if len(existing_hsms(cluster, zone)) >= wanted:
-                check_created(cluster, _awaited_ids(cluster, zone, hsm_id), is_held)
-                missing_since.clear()
-            else:
-                # While the new HSM is not listed yet, one that has failed is an earlier one.
-                check_created(cluster, {hsm_id}, is_held)
-                missing_since.append(self.clock.monotonic())
-                self._check_missing(cluster, hsm_id or f"an HSM in {zone}", missing_since[0])
-            return cluster
-
-        cluster = yield from self._poll_until(
-            read_cluster,
-            lambda cluster: _is_zone_ready(cluster, zone, wanted, hsm_id),
-            lambda cluster: _progress_text(cluster, zone),
-        )
-        addresses = {hsm.hsm_id: hsm.address or "" for hsm in existing_hsms(cluster, zone)}
-        size = unexpected_size(step, cluster)
-        if hsm_id in addresses:
-            return {f"{creation.name}_address": addresses[hsm_id], **size}
-        return size
-
-    def _check_missing(self, cluster: Cluster, name: str, since: float) -> None:
-        """Raise Conflict if an HSM has been missing for too long; `since` is a monotonic time."""
-        if self.clock.monotonic() - since > _REPLACED_WITHIN.total_seconds():
-            raise Conflict(
-                f"{name} no longer exists",
-                f"CloudHSM did not replace it within {_REPLACED_WITHIN.total_seconds() / 60:.0f} min",
-                Command("hsm list", cluster=cluster.cluster_id),
-            )
-
-    def _check_target_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
-        deletion, *later_deletions = (HsmDeletion.of(step.inputs) for step in steps)
-        self._check_target(deletion, operation.found, [later.hsm for later in later_deletions])
-        return ()
-
-    def _check_target(
-        self, deletion: HsmDeletion, results: StepResults, later_ids: Sequence[str] = ()
-    ) -> tuple[Hsm, ...]:
-        """Return the zone's HSMs. Raise Conflict if it needs the confirmed HSM by now, or has another in its place."""
-        cluster = self.account.cluster(results["cluster_id"])
-        hsms = existing_hsms(cluster, deletion.zone)
-        exists = any(hsm.hsm_id == deletion.hsm for hsm in hsms)
-        has_surplus = len(hsms) > deletion.keep
-        if exists and not has_surplus:
-            raise Conflict(
-                f"{deletion.hsm} was not deleted",
-                f"another HSM in {deletion.zone} no longer exists, so fewer would remain than planned",
-                "abandon the operation, and choose again: " + Command("hsm list", cluster=cluster.cluster_id),
-            )
-        roster = self.use(Successors).own_roster(cluster)
-        successor = roster.successor_of(deletion.hsm, cluster, deletion.interface)
-        if has_surplus and (successor or not exists):
-            new_ids = [hsm.hsm_id for hsm in hsms if hsm.hsm_id not in (*deletion.known, *results.values())]
-            options = {"--update-clients": has_client_host(self.connection.context_of(cluster))}
-            raise _other_hsm_error(deletion, [successor.hsm_id] if successor else new_ids, later_ids, options)
-        if has_surplus and (coming := roster.coming_successors(cluster)):
-            why = f"AWS has begun to replace another HSM with {coming[0].hsm_id}"
-            raise Conflict(f"{deletion.hsm} was not deleted", why, Command("hsm wait", cluster=cluster.cluster_id))
-        return hsms
-
-    def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Delete the step's HSM, unless the zone would have fewer HSMs than planned."""
-        deletion = HsmDeletion.of(step.inputs)
-        hsms = self._check_target(deletion, results)
-        if len(hsms) <= deletion.keep:
-            yield f"{deletion.zone} has {len(hsms)} HSMs already"
-            return {}
-        known_backups = self._record_existing_backups(step, results)
-        yield "calling DeleteHsm"
-        self.plane.delete_hsm(results["cluster_id"], deletion.hsm)
-        return known_backups
-
-    def _record_existing_backups(self, step: Step, results: StepResults) -> StepResults:
-        """Note the ids of all backups before the last HSM is deleted, to recognize the new one later."""
-        if HsmDeletion.of(step.inputs).last is None:
-            return {}
-        return {"known_backups": " ".join(backup.backup_id for backup in self.plane.backups(results["cluster_id"]))}
-
-    def _find_deletion(self, step: Step, results: StepResults) -> StepResults | None:
-        """Return the step's results if the HSM is leaving or gone, and the zone has no more than it should keep."""
-        deletion = HsmDeletion.of(step.inputs)
-        hsms = self._hsms_in_zone(deletion.zone, results)
-        if len(hsms) > deletion.keep or any(hsm.hsm_id == deletion.hsm for hsm in hsms):
-            return None
-        return {name: value for name, value in results.items() if name == "known_backups"}
-
-    def _wait_gone(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Wait until AWS does not list the HSM any more; it can be listed for minutes after DeleteHsm was accepted."""
-        deletion = HsmDeletion.of(step.inputs)
-        zone = deletion.zone
-        awaited = {deletion.hsm}
-        read_cluster = partial(self.account.cluster, results["cluster_id"])
-        cluster = yield from outlast_outage(read_cluster, self.clock)
-        hsms_by_id = {hsm.hsm_id: hsm for hsm in cluster.hsms if hsm.zone == zone}
-        if not awaited & hsms_by_id.keys():
-            # An earlier version may have deleted CloudHSM's replacement, which has another id.
-            awaited = {hsm_id for hsm_id, hsm in hsms_by_id.items() if hsm.state is HsmState.DELETE_IN_PROGRESS}
-        cluster = yield from self._poll_until(
-            read_cluster,
-            lambda cluster: _are_gone(cluster, awaited),
-            lambda cluster: _progress_text(cluster, zone),
-        )
-        return unexpected_size(step, cluster)
-
-    def _wait_counts(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Wait until the HSMs' key counts agree, or until a replacement has caught up with the others.
-
-        The wait fails if there has been no new HSM for ten minutes.
-        """
-        awaited = AwaitedCounts.of(step.inputs)
-        last_seen = self.clock.monotonic()
-
-        def compare() -> Precondition:
-            nonlocal last_seen
-            cluster = self.account.cluster(results["cluster_id"])
-            if awaited.replaced:
-                remaining = awaited.remaining or ()
-                if {hsm.hsm_id for hsm in existing_hsms(cluster)} - {awaited.replaced, *remaining}:
-                    last_seen = self.clock.monotonic()
-                self._check_missing(cluster, "the new HSM", last_seen)
-                return self.use(SafetyChecks).caught_up(cluster, awaited.replaced, remaining)
-            if awaited.allow_unequal:
-                staying = tuple(hsm for hsm in cluster.hsms if hsm.hsm_id not in (awaited.leaving or ()))
-                cluster = replace(cluster, hsms=staying)
-            return self.use(SafetyChecks).counts(cluster)
-
-        try:
-            yield from self._poll_until(compare, lambda counts: counts.holds, lambda counts: counts.why)
-        except Unreachable as error:
-            if not awaited.replaced and awaited.allow_unequal is None:
-                error.hint += f"; if only the old HSM differs, resume the operation with {UNCHECKED_WAIVER} REASON"
-            raise
-        return {}
-
-    def _wait_backup(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Wait for a READY backup that did not exist before the last HSM was deleted.
-
-        Raises:
-            Unreachable: no new backup appeared in time.
-        """
-        cluster_id = results["cluster_id"]
-        known_ids = results.get("known_backups", "").split()
-
-        def new_backup() -> Backup | None:
-            return newest_ready(
-                [backup for backup in self.plane.backups(cluster_id) if backup.backup_id not in known_ids], cluster_id
-            )
-
-        try:
-            backup = yield from self._poll_until(
-                new_backup,
-                lambda backup: backup is not None,
-                lambda _: "no new READY backup yet",
-            )
-        except Unreachable as error:
-            raise Unreachable(step.says, error.why, Command("backup list", cluster=cluster_id)) from error
-        if backup:
-            return {"backup_id": backup.backup_id}
-        return {}
-
-    def _check_clients(self, _: Step, results: StepResults) -> Wait[StepResults]:
-        """Report for each client host whether its configured addresses are still those of HSMs.
-
-        A host that cannot be read is reported as not checked, and does not fail the step.
-        """
-        yield from ()
-        cluster = self.account.cluster(results["cluster_id"])
-        clients = self.connection.clients
-        advice_by_host = {}
-        owners = ownership(self.account.describe_clusters(), self.journal.summary().addresses)
-        hosts = self.connection.host_names(cluster, clients.names())
-        for host, state in in_parallel(hosts, clients.inspect, clock=self.clock):
-            if isinstance(state, Failed):
-                advice_by_host[f"client {host}"] = f"not checked ({state.error}): " + Command(
-                    "client check", host, cluster=SAME_CLUSTER
-                )
-            elif owners.serves_only_others(state.value, cluster.cluster_id):
-                continue
-            elif advice := address_advice(cluster, state.value):
-                advice_by_host[f"client {host}"] = advice
-        addresses = ", ".join(hsm.address for hsm in cluster.active_hsms if hsm.address)
-        return {
-            **dict(sorted(advice_by_host.items())),
-            "other clients": f"not checked; each must be configured with one of {addresses}",
-        }
-
-    def _hsms_in_zone(self, zone: str, results: StepResults) -> tuple[Hsm, ...]:
-        """Return the HSMs of a zone that exist or are being created."""
-        return existing_hsms(self.account.cluster(results["cluster_id"]), zone)
-
-    def _poll_until(self, read: Callable[[], T], is_done: Callable[[T], bool], describe: Callable[[T], str]) -> Wait[T]:
-        """Call `read` until `is_done` accepts its value, and yield `describe` of the value as progress."""
-        return poll_until(
-            read, is_done, describe, clock=self.clock, every=self.connection.poll_interval, limit=_TIME_LIMIT
-        )
-
 
 def wanted_counts(
     cluster: Cluster,
@@ -808,73 +396,3 @@ def _with_reason(step: Step, reason: str) -> Step:
 def _degraded_warning(cluster: Cluster, hsm_id: str) -> str:
     replacement = Command("hsm replace", hsm_id, cluster=cluster.cluster_id, options={"--repair": True})
     return f"{hsm_id} is DEGRADED and stays; if CloudHSM does not replace it: " + replacement
-
-
-def _other_hsm_error(
-    deletion: HsmDeletion, new_ids: Sequence[str], later_ids: Sequence[str], options: Mapping[str, bool]
-) -> OperationFailed:
-    """Return the error for an HSM that is gone. A new one may be CloudHSM's replacement, or a colleague's."""
-    hsm_id = new_ids[0] if len(new_ids) == 1 else Blank("ID")
-    return OperationFailed(
-        f"{deletion.hsm} no longer exists",
-        f"{deletion.zone} now has {', '.join(new_ids) or 'other HSMs'}, whose deletion was not confirmed",
-        "if the cluster has an HSM too many: "
-        + Command("hsm remove", hsm_id, *later_ids, cluster=SAME_CLUSTER, options=options),
-    )
-
-
-def _with_leaving_hsms(step: Step, plan: Plan) -> Step:
-    """Tell the wait for equal key counts which HSMs the plan deletes, in case it is resumed with --allow-unequal."""
-    leaving = tuple(deletion.hsm for deletion in hsm_deletions(plan.steps))
-    return step.with_inputs(AwaitedCounts(leaving=leaving))
-
-
-def _awaited_ids(cluster: Cluster, zone: str, hsm_id: str) -> set[str]:
-    """Return the ids of the HSMs whose failed creation ends the wait.
-
-    That is the new HSM. If its id is unknown or no longer listed, it is every HSM in the zone whose creation failed.
-    """
-    listed_ids = {hsm.hsm_id for hsm in cluster.hsms}
-    failed_ids = {hsm.hsm_id for hsm in existing_hsms(cluster, zone) if hsm.creation_failed}
-    if hsm_id in listed_ids:
-        return {hsm_id}
-    # An empty set would mean all HSMs.
-    return failed_ids or {"none"}
-
-
-def _is_past_creation(hsm: Hsm) -> bool:
-    """Return whether the HSM is past its creation; as a sort key, this puts HSMs being created first."""
-    return hsm.state is not HsmState.CREATE_IN_PROGRESS
-
-
-def _is_zone_ready(cluster: Cluster, zone: str, wanted: int, hsm_id: str) -> bool:
-    """Return whether a zone has the wanted number of HSMs, none is being created, and the HSM `hsm_id` is ACTIVE.
-
-    The cluster can be UPDATE_IN_PROGRESS for a while; until then AWS refuses the next change.
-    """
-    hsms = existing_hsms(cluster, zone)
-    awaited = [hsm for hsm in hsms if hsm.state is HsmState.CREATE_IN_PROGRESS or hsm.hsm_id == hsm_id]
-    updating = cluster.state is ClusterState.UPDATE_IN_PROGRESS
-    return len(hsms) >= wanted and not updating and all(hsm.state is HsmState.ACTIVE for hsm in awaited)
-
-
-def _are_gone(cluster: Cluster, hsm_ids: Collection[str]) -> bool:
-    """Return whether these HSMs are deleted and the cluster accepts the next change."""
-    if cluster.state is ClusterState.UPDATE_IN_PROGRESS:
-        return False
-    return all(hsm.state is HsmState.DELETED for hsm in cluster.hsms if hsm.hsm_id in hsm_ids)
-
-
-def _progress_text(cluster: Cluster, zone: str) -> str:
-    """Return the HSMs of a zone that are not ACTIVE, as text."""
-    inactive_hsms = [hsm for hsm in cluster.hsms if hsm.zone == zone and hsm.state is not HsmState.ACTIVE]
-    if inactive_hsms:
-        return ", ".join(map(_state_text, inactive_hsms))
-    return f"{cluster.cluster_id} is {cluster.state.upper()}, {zone} has {len(existing_hsms(cluster, zone))} HSMs"
-
-
-def _state_text(hsm: Hsm) -> str:
-    text = f"{hsm.hsm_id} is {hsm.state.upper()}"
-    if hsm.message:
-        text += f": {hsm.message}"
-    return text

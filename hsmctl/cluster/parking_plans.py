@@ -9,11 +9,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from typing_extensions import override
+
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Partial
 from hsmctl.base.polling import Wait, poll_until
-from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.action import Action, served_by
+from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
@@ -30,20 +33,13 @@ from hsmctl.cluster.successors import Successors
 from hsmctl.connection import Service
 from hsmctl.state.rules.roster import FIRST_METRICS, LONGEST_REPLACEMENT
 
-_WAIT = Step(
-    action=ClusterAction.WAIT_MAINTENANCE,
-    says="wait until AWS has finished replacing an HSM, and CloudWatch counts its keys",
-    effect=Effect.WAIT,
-    permissions=("cloudwatch:GetMetricData", *DESCRIBE_PERMISSIONS),
-)
-
 
 class ParkingPlans(Service):
     """Plans to delete all HSMs of a cluster, whichever they are by then."""
 
     def plan(self, cluster: Cluster, waivers: Waivers, earlier_places: tuple[str, ...] = ()) -> Plan:
         """Return the plan without the guards of higher areas; `earlier_places` is as in `ParkingTerms`."""
-        is_in_maintenance = bool(self._maintenance(cluster))
+        is_in_maintenance = bool(self.maintenance(cluster))
         if is_in_maintenance:
             cluster = self._after_maintenance(cluster)
         plan = self.use(Hsms).plan_scale(cluster, dict.fromkeys(cluster.subnets, 0), waivers)
@@ -55,7 +51,8 @@ class ParkingPlans(Service):
         )
         steps = [_with_terms(step, terms) for step in plan.steps]
         if is_in_maintenance:
-            steps = [_WAIT, *map(_with_later_counts, steps)]
+            says = "wait until AWS has finished replacing an HSM, and CloudWatch counts its keys"
+            steps = [WaitForMaintenance().step(says), *map(_with_later_counts, steps)]
         return replace(plan, steps=tuple(steps))
 
     def sequel(self, plan: Plan) -> tuple[Plan, Waivers] | None:
@@ -85,9 +82,9 @@ class ParkingPlans(Service):
 
     def added_to(self, playbook: Playbook) -> Playbook:
         """Return the playbook with the wait, and with the end of a parking that AWS has overtaken."""
-        runners = {**playbook.runners, _WAIT.action: Runner(self._wait, impact=Impact.NONE)}
+        actions = {**playbook.actions, **served_by(self, WaitForMaintenance)}
         return replace(
-            playbook, runners=runners, overtaken=lambda plan: playbook.overtaken(plan) or self._overtaken(plan)
+            playbook, actions=actions, overtaken=lambda plan: playbook.overtaken(plan) or self._overtaken(plan)
         )
 
     def _overtaken(self, plan: Plan) -> str:
@@ -112,7 +109,7 @@ class ParkingPlans(Service):
         planned_ids = {deletion.hsm for deletion in deletions}
         return [hsm.hsm_id for hsm in successors if hsm and hsm.hsm_id not in planned_ids]
 
-    def _maintenance(self, cluster: Cluster) -> str:
+    def maintenance(self, cluster: Cluster) -> str:
         """Say what is left of AWS's replacement of an HSM; empty if nothing is."""
         if not has_keys(cluster):
             return ""
@@ -139,18 +136,28 @@ class ParkingPlans(Service):
         )
         return replace(cluster, hsms=tuple(hsms))
 
-    def _wait(self, _: Step, results: StepResults) -> Wait[StepResults]:
+
+class WaitForMaintenance(Action[ParkingPlans]):
+    """Waits until AWS has finished replacing an HSM, and CloudWatch counts its keys."""
+
+    action = ClusterAction.WAIT_MAINTENANCE
+    effect = Effect.WAIT
+    permissions = ("cloudwatch:GetMetricData", *DESCRIBE_PERMISSIONS)
+    impact = Impact.NONE
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         def what_is_left() -> str:
-            cluster = self.account.cluster(results["cluster_id"])
+            cluster = self.service.account.cluster(results["cluster_id"])
             changing = (f"{hsm.hsm_id} is {hsm.state.upper()}" for hsm in cluster.hsms if not hsm.state.settled)
-            return self._maintenance(cluster) or next(changing, "")
+            return self.service.maintenance(cluster) or next(changing, "")
 
         yield from poll_until(
             what_is_left,
             lambda left: not left,
             str,
-            clock=self.clock,
-            every=self.connection.poll_interval,
+            clock=self.service.clock,
+            every=self.service.connection.poll_interval,
             limit=LONGEST_REPLACEMENT + FIRST_METRICS,
         )
         return {}

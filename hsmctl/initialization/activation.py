@@ -12,41 +12,35 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
+from typing_extensions import override
+
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.hints import FILE
-from hsmctl.change.operations import Runner
+from hsmctl.change.action import Action, ServedAction, served_by
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
-from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.admission import Admissions
+from hsmctl.cluster.clusters import wait_cluster_step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.cli_session_commands import NoSession
 from hsmctl.host.rules.user import Role, check_name
 from hsmctl.initialization.io.activation import CliActivation, no_host_error
-from hsmctl.initialization.rules.activation_steps import (
-    FIRST_ADMIN,
-    AdminLogin,
-    NewAdmin,
-    SavedPassword,
-    activation_steps,
-    login_test_step,
-    second_admin_step,
-)
-from hsmctl.initialization.rules.up_steps import PlannedUser, UpAction, has_addresses, password_step
+from hsmctl.initialization.rules.up_steps import FIRST_ADMIN, PlannedUser, UpAction, has_addresses
 from hsmctl.initialization.typed_passwords import TypedPasswords, unsaved_warnings
 from hsmctl.initialization.up_hosts import UpHosts
 from hsmctl.password.io.storage import PasswordStorage
 from hsmctl.password.passwords import Passwords, new_password, place_uses
-from hsmctl.password.rules.typed_place import TYPED
+from hsmctl.password.rules.typed_place import TYPED, is_typed
 from hsmctl.state.rules.initialization import ANCHOR
 
 SECOND_ADMIN = "admin2"
@@ -55,11 +49,11 @@ _PATH_IN_TEXT = re.compile(r" password in(?:to)? file (/.*)", re.DOTALL)
 
 
 class Activations(Service):
-    """Plans the activation of clusters, and runs its steps."""
+    """Plans the activation of clusters."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
-        self._unsaved: dict[str, Secret] = {}
+        self.unsaved: dict[str, Secret] = {}
         """New passwords by destination, between the start of their step and their saving."""
 
     def plan(self, cluster: Cluster, first_sink: str, second_sink: str, second_admin: str) -> Plan:
@@ -96,9 +90,10 @@ class Activations(Service):
         )
         advice = "the cluster gets only one admin, unless you add --second-sink WHERE"
         if second_sink:
+            creation = CreateAdmin(name=second_admin, admin_sink=first_sink, sink=second_sink)
             steps += (
                 *self._saving_steps("second", second_admin, second_sink),
-                second_admin_step(second_admin, first_sink, second_sink),
+                creation.step(f"create a second admin, {second_admin}"),
                 login_test_step(second_admin, second_sink),
             )
             advice = "keep the two passwords in different places"
@@ -108,31 +103,9 @@ class Activations(Service):
             "cluster", f"activate {cluster.cluster_id}", cluster, steps, preconditions, warnings=warnings
         )
 
-    def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step of an activation.
-
-        The arguments of a `Runner` are the function that performs the step, the one that finds out whether an
-        interrupted step took effect, and one whose results are stored in the journal before the step starts.
-        """
-        runners: dict[str, Runner] = {
-            ClusterAction.WRITE_SECRET: Runner(
-                self._save_password, self._find_written_password, self._generate_password, impact=Impact.NONE
-            ),
-            UpAction.PROVIDE_PASSWORD: Runner(
-                self._provide_password, lambda _, __: None, secrets=self._new_secrets, impact=Impact.NONE
-            ),
-            ClusterAction.ACTIVATE: Runner(
-                self._activate, self._find_activation, secrets=self._new_secrets, impact=Impact.FINAL
-            ),
-            ClusterAction.PROVE_LOGIN: Runner(self._test_login, secrets=self._login_secrets, impact=Impact.NONE),
-            ClusterAction.CREATE_ADMIN: Runner(
-                self._create_second_admin, self._find_created_admin, secrets=self._creation_secrets, impact=Impact.NONE
-            ),
-        }
-        return {
-            action: replace(runner, uses=_step_uses, upgrade=_make_sink_paths_absolute)
-            for action, runner in runners.items()
-        }
+    def actions(self) -> Mapping[str, ServedAction]:
+        """Return the kinds of step of an activation."""
+        return served_by(self, SavePassword, ProvidePassword, Activate, ProveLogin, CreateAdmin)
 
     def _validate_request(self, cluster: Cluster, sinks: Sequence[tuple[str, str]]) -> None:
         """Refuse what cannot be activated; `sinks` has each new admin's name and sink."""
@@ -193,122 +166,8 @@ class Activations(Service):
 
     def _saving_steps(self, ordinal: str, user: str, sink: str) -> Iterator[Step]:
         if sink != TYPED:
-            yield Step(
-                action=ClusterAction.WRITE_SECRET,
-                says=f"save the {ordinal} admin's new password in {self.use(Passwords).describe_place(sink, user)}",
-                inputs=SavedPassword(sink=sink, user=user).stored(),
-            )
-
-    def _provide_password(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        user = PlannedUser.of(step.inputs)
-        yield from self.use(Passwords).obtain_password(user.sink, user.name, results.get("cluster_id", user.cluster))
-        return {}
-
-    def _new_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        return self.use(TypedPasswords).new_secrets(StepUser.of(step.inputs).name or FIRST_ADMIN, operation)
-
-    def _login_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        admin = AdminLogin.of(step.inputs)
-        return self.use(TypedPasswords).login_secrets(admin.name, admin.sink, operation)
-
-    def _creation_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        yield from self.use(TypedPasswords).login_secrets(FIRST_ADMIN, NewAdmin.of(step.inputs).admin_sink, operation)
-        yield from self._new_secrets(step, operation)
-
-    def _generate_password(self, step: Step, _: StepResults) -> StepResults:
-        """Generate the step's password before the step starts, and return its digest for the journal.
-
-        After a crash, the digest tells this password from somebody else's in the same sink. It reveals nothing, because
-        142 random bits cannot be guessed.
-        """
-        password = new_password()
-        self._unsaved[SavedPassword.of(step.inputs).sink] = password
-        return {"digest": password.fingerprint(_DIGEST_KEY)}
-
-    def _save_password(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        yield from self.use(Passwords).save(self._storage(step), self._unsaved.pop(SavedPassword.of(step.inputs).sink))
-        return {}
-
-    def _find_written_password(self, step: Step, results: StepResults) -> StepResults | None:
-        """Return empty results if the sink holds this step's password, and None if the step is not done.
-
-        Earlier versions stored no digest; then any password counts.
-        """
-        password = self._storage(step).read()
-        if password is None:
-            return None
-        is_ours = results.get("digest") in (None, password.fingerprint(_DIGEST_KEY))
-        return {} if is_ours else None
-
-    def _activate(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        sink = SavedPassword.of(step.inputs).sink
-        password = self._password_to_set(sink, FIRST_ADMIN, results)
-        yield "cluster activate"
-        with self._add_password_place_to_hint(sink, FIRST_ADMIN):
-            self.use(CliActivation).activate(self.account.cluster(results["cluster_id"]), password)
-        return {}
-
-    def _find_activation(self, _: Step, results: StepResults) -> StepResults | None:
-        cluster = self.account.cluster(results["cluster_id"])
-        if self.use(CliActivation).is_activated(cluster):
-            return {}
-        return None
-
-    def _test_login(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        admin = AdminLogin.of(step.inputs)
-        yield f"testing the login of {admin.name}"
-        password = self._read_password(admin.sink, admin.name, results)
-        self.use(CliActivation).login(self.account.cluster(results["cluster_id"]), admin.name, password)
-        return {}
-
-    def _create_second_admin(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        new_admin = NewAdmin.of(step.inputs)
-        first_password = self._read_password(new_admin.admin_sink, FIRST_ADMIN, results)
-        password = self._password_to_set(new_admin.sink, new_admin.name, results)
-        yield f"creating {new_admin.name}"
-        cluster = self.account.cluster(results["cluster_id"])
-        with self._add_password_place_to_hint(new_admin.sink, new_admin.name):
-            self.use(CliActivation).create_admin(cluster, FIRST_ADMIN, first_password, new_admin.name, password)
-        return {}
-
-    @contextmanager
-    def _add_password_place_to_hint(self, sink: str, user: str) -> Iterator[None]:
-        """Add to the hint of a NoSession error where the user's password is saved.
-
-        NoSession means that the host cannot give cloudhsm-cli a password, so the operator must type the command. The
-        operator must then set the saved password, because the later steps log in with it.
-        """
-        try:
-            yield
-        except NoSession as error:
-            if sink == TYPED:
-                raise
-            fix = error.hint + f"; give {user} the password in {self.use(Passwords).describe_place(sink, user)}"
-            raise NoSession(error.what, error.why, fix) from error
-
-    def _find_created_admin(self, step: Step, results: StepResults) -> StepResults | None:
-        admins = self.use(CliActivation).list_admins(self.account.cluster(results["cluster_id"]))
-        if AdminLogin.of(step.inputs).name in admins:
-            return {}
-        return None
-
-    def _password_to_set(self, sink: str, user: str, results: StepResults) -> Secret:
-        if sink == TYPED:
-            return self.use(Passwords).prompt_for_new(user, results["cluster_id"])
-        return self._read_password(sink, user, results)
-
-    def _read_password(self, sink: str, user: str, results: StepResults) -> Secret:
-        return self.use(Passwords).read_saved(sink, user, results["cluster_id"])
-
-    def _storage(self, step: Step) -> PasswordStorage:
-        inputs = SavedPassword.of(step.inputs)
-        return self.use(Passwords).storage(inputs.sink, inputs.user)
-
-
-def _step_uses(step: Step, _: StepResults) -> Uses:
-    """Return what a step depends on outside the plan: its password sinks, and the first client host."""
-    user = StepUser.of(step.inputs)
-    return replace(place_uses(user.sink, user.admin_sink), settings=("first client",))
+            place = self.use(Passwords).describe_place(sink, user)
+            yield SavePassword(sink=sink, user=user).step(f"save the {ordinal} admin's new password in {place}")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -317,15 +176,227 @@ class _Sinks(Inputs):
     admin_sink: str | None
 
 
-def _make_sink_paths_absolute(step: Step, plan: Plan) -> Step:
-    """Upgrade a step that an earlier version stored, by making its file sinks absolute.
+class _PasswordAction(Action[Activations]):
+    """A step with an admin's password. The journal stores only its sink."""
 
-    Those versions stored a path as typed in the inputs, and in full only in the step's description.
-    """
-    absolute_sinks = {}
-    for planned_step in plan.steps:
-        path = _PATH_IN_TEXT.search(planned_step.says)
-        if path and planned_step.action == ClusterAction.WRITE_SECRET:
-            absolute_sinks[SavedPassword.of(planned_step.inputs).sink] = f"file:{path[1]}"
-    user = StepUser.of(step.inputs)
-    return step.with_inputs(_Sinks(sink=absolute_sinks.get(user.sink), admin_sink=absolute_sinks.get(user.admin_sink)))
+    @classmethod
+    @override
+    def upgrade(cls, step: Step, plan: Plan, activations: Activations) -> Step:
+        """Make the file sinks absolute.
+
+        Earlier versions stored a path as typed in the inputs, and in full only in the step's description.
+        """
+        absolute_sinks = {}
+        for planned_step in plan.steps:
+            path = _PATH_IN_TEXT.search(planned_step.says)
+            if path and planned_step.action == ClusterAction.WRITE_SECRET:
+                absolute_sinks[SavePassword.of(planned_step.inputs).sink] = f"file:{path[1]}"
+        user = StepUser.of(step.inputs)
+        return step.with_inputs(
+            _Sinks(sink=absolute_sinks.get(user.sink), admin_sink=absolute_sinks.get(user.admin_sink))
+        )
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        user = StepUser.of(self.planned.inputs)
+        return replace(place_uses(user.sink, user.admin_sink), settings=("first client",))
+
+
+@dataclass(frozen=True, kw_only=True)
+class ProvidePassword(_PasswordAction):
+    """Saves a new password for a user unless its sink has one, or asks for it."""
+
+    action = UpAction.PROVIDE_PASSWORD
+    impact = Impact.NONE
+    is_repeatable = True
+
+    user: PlannedUser
+
+    @override
+    def secrets(self, operation: Operation) -> Iterator[StepSecret]:
+        return self.service.use(TypedPasswords).new_secrets(self.user.name, operation)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        user = self.user
+        yield from self.service.use(Passwords).obtain_password(
+            user.sink, user.name, results.get("cluster_id", user.cluster)
+        )
+        return {}
+
+
+@dataclass(frozen=True, kw_only=True)
+class _AdminAction(_PasswordAction):
+    """A step that saves, sets or tests the password of one admin."""
+
+    sink: str
+    """Where the password is saved; `prompt` if it is typed."""
+    user: str = ""
+    """The admin whose password it is; set only in the step that saves it."""
+
+    @contextmanager
+    def _add_password_place_to_hint(self, user: str) -> Iterator[None]:
+        """Add to the hint of a NoSession error where the user's password is saved.
+
+        NoSession means that the host cannot give cloudhsm-cli a password, so the operator must type the command. The
+        operator must then set the saved password, because the later steps log in with it.
+        """
+        try:
+            yield
+        except NoSession as error:
+            if self.sink == TYPED:
+                raise
+            fix = (
+                error.hint
+                + f"; give {user} the password in {self.service.use(Passwords).describe_place(self.sink, user)}"
+            )
+            raise NoSession(error.what, error.why, fix) from error
+
+    def _password_to_set(self, user: str, results: StepResults) -> Secret:
+        if self.sink == TYPED:
+            return self.service.use(Passwords).prompt_for_new(user, results["cluster_id"])
+        return self._read_password(self.sink, user, results)
+
+    def _read_password(self, sink: str, user: str, results: StepResults) -> Secret:
+        return self.service.use(Passwords).read_saved(sink, user, results["cluster_id"])
+
+
+class SavePassword(_AdminAction):
+    """Generates an admin's password, and saves it."""
+
+    action = ClusterAction.WRITE_SECRET
+    impact = Impact.NONE
+
+    @override
+    def before(self, results: StepResults) -> StepResults:
+        """Generate the step's password before the step starts, and return its digest for the journal.
+
+        After a crash, the digest tells this password from somebody else's in the same sink. It reveals nothing, because
+        142 random bits cannot be guessed.
+        """
+        password = new_password()
+        self.service.unsaved[self.sink] = password
+        return {"digest": password.fingerprint(_DIGEST_KEY)}
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield from self.service.use(Passwords).save(self._storage(), self.service.unsaved.pop(self.sink))
+        return {}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        """Return empty results if the sink holds this step's password, and None if the step is not done.
+
+        Earlier versions stored no digest; then any password counts.
+        """
+        password = self._storage().read()
+        if password is None:
+            return None
+        is_ours = results.get("digest") in (None, password.fingerprint(_DIGEST_KEY))
+        return {} if is_ours else None
+
+    def _storage(self) -> PasswordStorage:
+        return self.service.use(Passwords).storage(self.sink, self.user)
+
+
+class Activate(_AdminAction):
+    """Sets the first admin's password, which activates the cluster."""
+
+    action = ClusterAction.ACTIVATE
+    effect = Effect.DESTROY
+    cluster_states = frozenset({ClusterState.INITIALIZED})
+    impact = Impact.FINAL
+
+    @override
+    def secrets(self, operation: Operation) -> Iterator[StepSecret]:
+        return self.service.use(TypedPasswords).new_secrets(FIRST_ADMIN, operation)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        password = self._password_to_set(FIRST_ADMIN, results)
+        yield "cluster activate"
+        with self._add_password_place_to_hint(FIRST_ADMIN):
+            self.service.use(CliActivation).activate(self.service.account.cluster(results["cluster_id"]), password)
+        return {}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        cluster = self.service.account.cluster(results["cluster_id"])
+        if self.service.use(CliActivation).is_activated(cluster):
+            return {}
+        return None
+
+
+@dataclass(frozen=True, kw_only=True)
+class ProveLogin(_AdminAction):
+    """Logs the admin `name` in once, to test its password."""
+
+    action = ClusterAction.PROVE_LOGIN
+    effect = Effect.WAIT
+    impact = Impact.NONE
+
+    name: str
+
+    @override
+    def secrets(self, operation: Operation) -> Iterator[StepSecret]:
+        return self.service.use(TypedPasswords).login_secrets(self.name, self.sink, operation)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield f"testing the login of {self.name}"
+        password = self._read_password(self.sink, self.name, results)
+        self.service.use(CliActivation).login(self.service.account.cluster(results["cluster_id"]), self.name, password)
+        return {}
+
+
+@dataclass(frozen=True, kw_only=True)
+class CreateAdmin(_AdminAction):
+    """Lets the first admin create the admin `name`."""
+
+    action = ClusterAction.CREATE_ADMIN
+    impact = Impact.NONE
+
+    name: str
+    admin_sink: str
+    """Where the password of the first admin is saved."""
+
+    @override
+    def secrets(self, operation: Operation) -> Iterator[StepSecret]:
+        yield from self.service.use(TypedPasswords).login_secrets(FIRST_ADMIN, self.admin_sink, operation)
+        yield from self.service.use(TypedPasswords).new_secrets(self.name, operation)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        first_password = self._read_password(self.admin_sink, FIRST_ADMIN, results)
+        password = self._password_to_set(self.name, results)
+        yield f"creating {self.name}"
+        cluster = self.service.account.cluster(results["cluster_id"])
+        with self._add_password_place_to_hint(self.name):
+            self.service.use(CliActivation).create_admin(cluster, FIRST_ADMIN, first_password, self.name, password)
+        return {}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        admins = self.service.use(CliActivation).list_admins(self.service.account.cluster(results["cluster_id"]))
+        if self.name in admins:
+            return {}
+        return None
+
+
+def password_step(user: PlannedUser) -> Step:
+    """Return the step that saves a user's new password, or asks for it. Asking changes nothing."""
+    provision = ProvidePassword(user=user)
+    if is_typed(user.sink):
+        return replace(provision.step(f"ask for the new password of {user.name}"), effect=Effect.WAIT)
+    return provision.step(user.kept)
+
+
+def activation_steps(sink: str) -> tuple[Step, ...]:
+    """Return the steps that set the first admin's password from `sink`, wait for ACTIVE, and test the login."""
+    activate = Activate(sink=sink).step("set the first admin's password, which activates the cluster")
+    return activate, wait_cluster_step("active"), login_test_step(FIRST_ADMIN, sink)
+
+
+def login_test_step(name: str, sink: str) -> Step:
+    """Return the step that logs an admin in once, with the password in `sink`."""
+    return ProveLogin(name=name, sink=sink).step(f"test the login of {name}")

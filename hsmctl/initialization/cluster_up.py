@@ -1,8 +1,8 @@
 """Plans `cluster up`, which creates, restores or finishes a cluster so that applications can use it.
 
 `ClusterUp.plan` takes the command's options, fills in defaults from the context, and checks all it can before an HSM is
-bought. It returns a `Plan`, which is only data: `rules/up_steps.py` lists its steps, and `up_playbook.py` runs them. A
-cluster that the plan is yet to create is represented by a placeholder with an empty `cluster_id`.
+bought. It returns a `Plan`, which is only data: `remaining_steps.py` lists its steps, and `up_playbook.py` runs them.
+A cluster that the plan is yet to create is represented by a placeholder with an empty `cluster_id`.
 
 The "anchor" is the customer CA's certificate. The "original" is the cluster whose backup is restored. The "main" client
 host activates the cluster and creates its users.
@@ -65,9 +65,10 @@ from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.new_cluster_settings import NewClusterSettings
-from hsmctl.initialization.rules.activation_steps import FIRST_ADMIN
+from hsmctl.initialization.remaining_steps import up_steps
 from hsmctl.initialization.rules.host_use import foreign_side_entries, is_newly_installed
 from hsmctl.initialization.rules.up_steps import (
+    FIRST_ADMIN,
     NOUN,
     ClientInputs,
     Ending,
@@ -78,7 +79,6 @@ from hsmctl.initialization.rules.up_steps import (
     needs_signature,
     new_zones,
     planned_cluster,
-    up_steps,
 )
 from hsmctl.initialization.typed_passwords import unsaved_warnings
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, ChosenHosts, UpHost, UpHosts, ca_file_checks, change_checks

@@ -1,7 +1,7 @@
 """Reports what a deleted cluster leaves behind, with the commands to remove it. Nothing is removed here.
 
 The leftovers are backups, stored passwords, security groups and their rules, and client hosts that are still configured
-for the cluster. `playbook.py` adds this search to the step that waits for the deletion.
+for the cluster.
 """
 
 from __future__ import annotations
@@ -9,6 +9,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
+
+from typing_extensions import override
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState
 from hsmctl.aws.cluster_section import forgetting_fix
@@ -20,12 +22,10 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names, pluralize
-from hsmctl.change.playbook import Run
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Step
 from hsmctl.change.rules.shared_inputs import StepUser
+from hsmctl.cluster.clusters import WaitForClusterDeletion
 from hsmctl.cluster.rules.backup import aws_delete_command
-from hsmctl.cluster.rules.cluster_steps import DeletedCluster
 from hsmctl.cluster.rules.source_backups import SourceBackups
 from hsmctl.connection import Service
 from hsmctl.host.rules.serving import hsm_addresses
@@ -50,24 +50,8 @@ class GroupLeftovers(Service):
 class Leftovers(Service):
     """Finds what is left once a cluster is deleted."""
 
-    def wait_and_report(self, wait: Run, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Wait for the deletion, then return one step result for each leftover.
-
-        What cannot be read is reported as not checked, and does not fail the operation.
-
-        Args:
-            wait: The function that normally runs this step, and waits until the cluster is deleted.
-        """
-        yield from wait(step, results)
-        yield "looking for what is left"
-        deleted = DeletedCluster.of(step.inputs)
-        cluster = Cluster(
-            cluster_id=results["cluster_id"],
-            state=ClusterState.DELETED,
-            region=self.account.region,
-            security_group=deleted.security_group,
-            tags={"Name": deleted.name},
-        )
+    def report(self, cluster: Cluster) -> StepResults:
+        """Return one step result for each leftover. What cannot be read is reported as not checked."""
         finders: Mapping[str, Callable[[Cluster], Iterator[str]]] = {
             "backups": self._find_backups,
             "password": self._find_passwords,
@@ -195,6 +179,23 @@ class Leftovers(Service):
                 yield f"{name} still has its addresses; to give it to another cluster: " + configure
             elif use.addresses and not owner_ids:
                 yield f"{name} has addresses of no HSM in this region; if they were this cluster's: " + configure
+
+
+class WaitAndReportLeftovers(WaitForClusterDeletion):
+    """Waits for the deletion, then reports what is left."""
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield from super().run(results)
+        yield "looking for what is left"
+        cluster = Cluster(
+            cluster_id=results["cluster_id"],
+            state=ClusterState.DELETED,
+            region=self.service.account.region,
+            security_group=self.security_group,
+            tags={"Name": self.name},
+        )
+        return self.service.use(Leftovers).report(cluster)
 
 
 def _named_groups(group: Mapping[str, Any]) -> Iterator[str]:

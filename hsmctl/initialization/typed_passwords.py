@@ -19,8 +19,7 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.takeover import leaves_open_to_takeover
 from hsmctl.connection import Service
 from hsmctl.initialization.io.activation import CliActivation
-from hsmctl.initialization.rules.activation_steps import FIRST_ADMIN
-from hsmctl.initialization.rules.up_steps import PlannedUser, UpAction
+from hsmctl.initialization.rules.up_steps import FIRST_ADMIN, PlannedUser, UpAction
 from hsmctl.password.passwords import Passwords
 from hsmctl.password.rules.typed_place import TYPED, is_typed
 

@@ -26,7 +26,7 @@ from hsmctl.base.fanout import fan_out
 from hsmctl.base.settings.hints import HOST, NAME, set_client
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.operation import Operation
-from hsmctl.change.rules.plan import Precondition
+from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.retired_clusters import retired_ids
@@ -331,6 +331,11 @@ def left_out_warning(host: str, why: str, cluster: Cluster) -> str:
     """Return the warning about a host that is not set up, with the command that sets it up."""
     command = Command("client fix", host, cluster=cluster.cluster_id or cluster.name)
     return f"{host} is not set up: {why}; to give it to this cluster later: " + command
+
+
+def switch_reason(plan: Plan) -> str:
+    """Return the reason given with `--switch-client` for taking the main host from another cluster, or ""."""
+    return next((check.waived for check in plan.preconditions if check.waiver == SWITCH_CLIENT), "")
 
 
 def change_checks(host: UpHost, advice: str) -> Iterator[Precondition]:

@@ -8,13 +8,11 @@ it is resumed if `should_resume` says so, and else replaced by the new plan if `
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.change.playbook import Checks
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
-from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import ClusterCreation, NewCluster, step_tags
 from hsmctl.cluster.rules.hsm_steps import HsmCreation
@@ -24,8 +22,9 @@ from hsmctl.connection import Service
 from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, new_doubts
 from hsmctl.initialization.initialization import Initializations
-from hsmctl.initialization.rules.up_steps import NOUN, Admission, Ending, UpAction, needs_activation, new_zones
-from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, change_checks
+from hsmctl.initialization.rules.up_steps import NOUN, Ending, UpAction, needs_activation, new_zones
+from hsmctl.initialization.up_actions import AdmitClients
+from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, change_checks, switch_reason
 
 _CREATIONS = (ClusterAction.CREATE_CLUSTER, ClusterAction.CREATE_HSM)
 _BUYING = (*_CREATIONS, ClusterAction.WAIT_CLUSTER, ClusterAction.WAIT_HSM)
@@ -107,17 +106,7 @@ class UpResumption(Service):
         listed_ids |= {hsm.hsm_id for cluster in clusters for hsm in cluster.hsms}
         return all(_created_id(record) in (None, *listed_ids) for record in creations)
 
-    def with_host_checks(self, own_checks: Checks | None) -> Checks:
-        """Return the `checks` of a step that begins, buys or initializes: its own, and those of the client host."""
-
-        def checks(steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
-            yield from self._host_checks(operation)
-            if own_checks:
-                yield from own_checks(steps, operation)
-
-        return checks
-
-    def _host_checks(self, operation: Operation) -> tuple[Precondition, ...]:
+    def host_checks(self, operation: Operation) -> tuple[Precondition, ...]:
         """Before the operation buys or initializes anything more, check its client host and the network again.
 
         Nothing is checked if the cluster may be initialized and not activated: anyone who reaches its HSM can take it
@@ -132,7 +121,7 @@ class UpResumption(Service):
         if cluster is None:
             return ()
         ending = Ending.of(steps[-1].inputs)
-        admissions = [Admission.of(step.inputs) for step in steps if step.action == UpAction.ADMIT_CLIENT]
+        admissions = [AdmitClients.of(step.inputs) for step in steps if step.action == UpAction.ADMIT_CLIENT]
         # The security groups and prefixes that the remaining steps will allow in the cluster's security group.
         peers = [peer for admission in admissions for peer in admission.peers]
         host_proofs = self.use(HostProofs)
@@ -191,11 +180,6 @@ def may_be_replaced(operation: Operation) -> bool:
         return True
     next_record = operation.left[0]
     return next_record.step.action not in _BUYING or next_record.state is StepState.FAILED
-
-
-def switch_reason(plan: Plan) -> str:
-    """Return the reason given with `--switch-client` for taking the main host from another cluster, or ""."""
-    return next((check.waived for check in plan.preconditions if check.waiver == SWITCH_CLIENT), "")
 
 
 def _find_remaining_step(operation: Operation, action: str) -> StepRecord | None:

@@ -8,11 +8,13 @@ where it stopped.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from hashlib import sha256
 from typing import assert_never
+
+from typing_extensions import override
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.base.clock import SystemClock
@@ -20,11 +22,12 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import pluralize
-from hsmctl.change.operations import Runner
+from hsmctl.change.action import Action, served_by
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.impact import Impact
-from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
@@ -32,16 +35,17 @@ from hsmctl.cluster.rules.hsm_steps import HsmCreation
 from hsmctl.cluster.rules.initialization import CaChoice, CaKind
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.user import Role
-from hsmctl.initialization.rules.activation_steps import FIRST_ADMIN
+from hsmctl.initialization.initialization import Initializations
+from hsmctl.initialization.remaining_steps import up_steps
 from hsmctl.initialization.rules.up_steps import (
+    FIRST_ADMIN,
     ClientInputs,
     PlannedUser,
     UpAction,
     UpTarget,
     planned_cluster,
-    up_steps,
 )
-from hsmctl.initialization.up_playbook import UpSteps
+from hsmctl.initialization.up_playbook import CreateNamedCluster, CreateUpHsm, InitializeUpCluster, UpSteps
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.scenario import Scenarios
 from hsmctl.lab_client.values import CloneUser, LabClone, LabOptions, LabStatus
@@ -231,10 +235,14 @@ class LabRunner(Service):
         previous_text = ""
         next_check = _SLOW_STEP_TIME
         standard_playbook = connection.use(UpSteps).playbook()
-        # The lab also makes clusters that the checks refuse, such as those of a type that AWS no longer offers.
-        runners = {action: replace(runner, checks=None) for action, runner in standard_playbook.runners.items()}
-        runners[ClusterAction.ACTIVATE] = Runner(self._activate, impact=Impact.FINAL)
-        for event in connection.operations.apply(plan, replace(standard_playbook, runners=runners)):
+        actions = {
+            **standard_playbook.actions,
+            **served_by(connection.use(Clusters), _CreateLabCluster),
+            **served_by(connection.use(UpSteps), _CreateLabHsm),
+            **served_by(connection.use(Initializations), _InitializeLabCluster),
+            **served_by(self._program, _ActivateLabCluster),
+        }
+        for event in connection.operations.apply(plan, replace(standard_playbook, actions=actions)):
             if (
                 isinstance(event, StepStarted)
                 and _adds_second_hsm(event.step)
@@ -253,9 +261,41 @@ class LabRunner(Service):
                     yield line
                 previous_text = text
 
-    def _activate(self, _: Step, step_results: StepResults) -> Wait[StepResults]:
+
+class _CreateLabCluster(CreateNamedCluster):
+    """The lab also makes clusters that the checks refuse, such as those of a type that AWS no longer offers."""
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterable[Precondition]:
+        return ()
+
+
+class _CreateLabHsm(CreateUpHsm):
+    """The lab's plan has no client host to check."""
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterable[Precondition]:
+        return ()
+
+
+class _InitializeLabCluster(InitializeUpCluster):
+    """The lab's plan has no client host to check."""
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterable[Precondition]:
+        return ()
+
+
+class _ActivateLabCluster(Action[LabProgram]):
+    """The lab's daemon sets the first admin's password."""
+
+    action = ClusterAction.ACTIVATE
+    impact = Impact.FINAL
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         yield "activating"
-        self._program.activate(step_results["cluster_id"])
+        self.service.activate(results["cluster_id"])
         return {}
 
 

@@ -3,7 +3,7 @@
 Once the temporary cluster exists, an error does not stop the operation. The error becomes the test's result, the steps
 up to the comparison are skipped, and the cluster is deleted.
 
-Steps pass strings on to later steps in `StepResults`. `cluster_id` is the temporary cluster's id. `problem` is the
+Steps pass strings on to later steps in `StepResults`. `TEMPORARY` is the temporary cluster's id. `problem` is the
 message of a failed step; it comes with `restored` set to `no` if AWS could not restore the backup, and otherwise with
 the advice in `fix`. `result` is the sentence with the verdict.
 """
@@ -11,33 +11,36 @@ the advice in `fix`. `result` is the sentence with the verdict.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 
+from typing_extensions import override
+
 from hsmctl.access.mtls_guard import MtlsGuard
-from hsmctl.aws.cluster import Backup, Cluster
+from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.polling import Wait, outlast_outage, poll_until
 from hsmctl.base.settings.hints import SET_PRICE
 from hsmctl.base.text_format import elapsed_text, instant, pluralize
-from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.action import Action, served_by
+from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
-from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
+from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.backups import Backups
-from hsmctl.cluster.change_preconditions import crypto_user_uses, host_uses
-from hsmctl.cluster.clusters import Clusters
+from hsmctl.cluster.clusters import Clusters, CreateCluster, WaitForCluster
+from hsmctl.cluster.hsm_actions import CreateHsm, WaitForHsm, add_steps
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
-from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, RETENTION_DAYS, ClusterSubnet
@@ -52,7 +55,12 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.connection import Service
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.recovery.drill_client import DrillReader
-from hsmctl.recovery.drill_removal import DrillRemoval
+from hsmctl.recovery.drill_removal import (
+    DeleteTemporaryBackups,
+    DeleteTemporaryCluster,
+    DeleteTemporaryHsms,
+    removal_steps,
+)
 from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.io.manifest_files import read_manifest
 from hsmctl.recovery.manifests import Manifests, VerifiedManifest
@@ -67,16 +75,7 @@ from hsmctl.recovery.rules.drill import (
     ready_backups,
 )
 from hsmctl.recovery.rules.drill_coverage import drill_coverage, drill_faults
-from hsmctl.recovery.rules.drill_steps import (
-    REMOVAL,
-    ComparisonInputs,
-    DrillAction,
-    DrillAdmissionInputs,
-    DrillClient,
-    DrillHostInputs,
-    DrillInputs,
-    drill_steps,
-)
+from hsmctl.recovery.rules.drill_steps import ComparisonInputs, DrillAction, DrillClient, DrillHostInputs, DrillInputs
 from hsmctl.recovery.rules.finding import MORE_QUOTA
 from hsmctl.recovery.rules.interim import InterimEvidence
 from hsmctl.recovery.rules.manifest import Manifest
@@ -105,7 +104,7 @@ class DrillOptions:
 
 
 class Drills(Service):
-    """Plans drills in one region, and runs their steps."""
+    """Plans drills in one region, and reads their results."""
 
     def newest(self, cluster_id: str) -> Backup:
         """Return the newest READY backup of a cluster, or the newest copy of one in this region."""
@@ -142,11 +141,11 @@ class Drills(Service):
             source_cluster.security_group if source_cluster and source_cluster.vpc_id == subnet.vpc_id else ""
         )
         client = self.use(DrillReader).choose(source_id, options.client, source_security_group)
-        steps = (
-            *restore_plan.steps,
-            *drill_steps(client, subnet.zone, self._comparison_inputs(backup, signed_manifest)),
-        )
         inputs = DrillInputs(drill=drill_id, source=source_id, backup=backup.backup_id, region=restore_plan.region)
+        steps = (
+            *inputs.add_to_steps(restore_plan.steps),
+            *_drill_steps(inputs, client, subnet.zone, self._comparison_inputs(backup, signed_manifest)),
+        )
         # The restore plan waives the check for several zones, which a temporary cluster does not need.
         checks = (precondition for precondition in restore_plan.preconditions if not precondition.waived)
         mtls_checks = self.use(MtlsGuard).check_restore(backup, [self.connection.clients.inspect(client.name)])
@@ -155,12 +154,12 @@ class Drills(Service):
             title=f"restore test of {backup.backup_id} of {source_id} in a temporary cluster",
             noun=NOUN,
             subject=f"drill-{source_id}",
-            steps=inputs.add_to_steps(steps),
+            steps=steps,
             preconditions=(
                 _signature_precondition(signed_manifest),
                 *checks,
                 *mtls_checks,
-                self._check_hsm_quota(clusters, client.hsms),
+                self.check_hsm_quota(clusters, client.hsms),
             ),
             warnings=(
                 *_warnings(client, signed_manifest.manifest.taken_at, self._backup_time(backup)),
@@ -180,11 +179,15 @@ class Drills(Service):
         if leftover.resume:
             raise Conflict(leftover.cluster_id, "its restore test is still open", leftover.resume)
         original_steps = leftover.operation.plan.steps if leftover.operation else ()
-        steps = (*REMOVAL, *(step for step in original_steps if step.action == DrillAction.UNCONFIGURE_CLIENT))
         inputs = DrillInputs(
-            drill=leftover.drill, source=leftover.source, backup=leftover.backup, region=self.plane.region
+            drill=leftover.drill,
+            source=leftover.source,
+            backup=leftover.backup,
+            region=self.plane.region,
+            temporary_cluster=leftover.cluster_id,
         )
-        steps = replace(inputs, temporary_cluster=leftover.cluster_id).add_to_steps(steps)
+        host_steps = (step for step in original_steps if step.action == DrillAction.UNCONFIGURE_CLIENT)
+        steps = (*removal_steps(inputs), *inputs.add_to_steps(host_steps))
         warnings = (
             ()
             if original_steps
@@ -277,7 +280,7 @@ class Drills(Service):
             manifest=str(signed.file), sha256=signed.digest, backup_at=backup_time.isoformat(), older=previous_backup_id
         )
 
-    def _check_hsm_quota(self, clusters: Sequence[Cluster], new_hsms: int) -> Precondition:
+    def check_hsm_quota(self, clusters: Sequence[Cluster], new_hsms: int) -> Precondition:
         """Return the precondition that the account's quota has room for the temporary cluster's HSMs.
 
         If only AWS's default is known (`quota.documented`), the precondition is marked unknown but does not stop the
@@ -306,39 +309,18 @@ class Drills(Service):
         return f"{usage}, at {hsms * price:.2f} USD per hour"
 
     def playbook(self) -> Playbook:
-        """Return the runner of each step of a drill; clusters and HSMs are created as in every other plan."""
-        cluster_runners = self.use(ClusterSteps).playbook().runners
-        runners: Mapping[str, Runner] = {
-            ClusterAction.CREATE_CLUSTER: replace(
-                cluster_runners[ClusterAction.CREATE_CLUSTER], look=self._find_by_tag, checks=self._check_again
-            ),
-            # Continue only after a Conflict: without a response, an unlisted cluster would count as deleted.
-            ClusterAction.WAIT_CLUSTER: _continue_on_error(cluster_runners[ClusterAction.WAIT_CLUSTER], Conflict),
-            DrillAction.ADMIT_CLIENT: _continue_on_error(Runner(self._admit_client, impact=Impact.NONE)),
-            ClusterAction.CREATE_HSM: _continue_on_error(cluster_runners[ClusterAction.CREATE_HSM]),
-            ClusterAction.WAIT_HSM: _continue_on_error(cluster_runners[ClusterAction.WAIT_HSM]),
-            DrillAction.COMPARE_MANIFEST: Runner(
-                self._compare,
-                self._find_recorded_result,
-                uses=crypto_user_uses,
-                secrets=self._passwords_to_ask,
-                impact=Impact.NONE,
-            ),
-            **self.use(DrillRemoval).runners(),
-            DrillAction.UNCONFIGURE_CLIENT: Runner(self._unconfigure, uses=host_uses, impact=Impact.NONE),
-            DrillAction.REPORT_DRILL: Runner(self._report, impact=Impact.NONE),
+        """Return the steps of a drill; clusters and HSMs are created as in every other plan."""
+        actions = {
+            **served_by(self.use(Clusters), CreateTemporaryCluster, WaitForTemporaryCluster),
+            **served_by(self, CreateTemporaryHsm, WaitForTemporaryHsm),
+            **served_by(self, AdmitDrillClient, CompareWithManifest, UnconfigureDrillClient, ReportDrill),
+            **served_by(self, DeleteTemporaryHsms, DeleteTemporaryCluster, DeleteTemporaryBackups),
         }
-        return Playbook({action: _target_temporary_cluster(runner) for action, runner in runners.items()})
-
-    def _check_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
-        """Check the backup, the subnet and the quotas again, before anything is bought."""
-        yield from self.use(Clusters).check_creation_again(steps, operation)
-        new_hsms = sum(step.action == ClusterAction.CREATE_HSM for step in operation.plan.steps)
-        yield self._check_hsm_quota(self.plane.clusters(), new_hsms)
+        return Playbook(actions=actions)
 
     def result(self, step: Step) -> DrillResult:
         """Return the result that the journal has for the drill to which this step belongs."""
-        result = self._read_result(step)
+        result = self.read_result(step)
         if result is None:
             raise OperationFailed(
                 "the restore test has no result",
@@ -353,55 +335,153 @@ class Drills(Service):
             return None
         return unresolved_failure(result.cluster_id, self.use(Backups).drills())
 
-    def _read_result(self, step: Step) -> DrillResult | None:
+    def read_result(self, step: Step) -> DrillResult | None:
+        """Return the result of the drill to which this step belongs; None if the journal has none."""
         return drill_results(self.journal.summary().records_of(DRILL_RECORD_KIND)).get(
             DrillInputs.of(step.inputs).drill
         )
 
-    def _find_by_tag(self, step: Step, _: StepResults) -> StepResults | None:
+
+class CreateTemporaryCluster(CreateCluster):
+    """Restores the backup. The new cluster's id is stored as the result `TEMPORARY`."""
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        """Check the backup, the subnet and the quotas again, before anything is bought."""
+        yield from super().checks(steps, operation)
+        new_hsms = sum(step.action == ClusterAction.CREATE_HSM for step in operation.plan.steps)
+        yield self.service.use(Drills).check_hsm_quota(self.service.plane.clusters(), new_hsms)
+
+    @override
+    def before(self, results: StepResults) -> StepResults:
+        return {}
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        created = yield from super().run(results)
+        return {TEMPORARY: created["cluster_id"]}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
         """Find the cluster that an interrupted step has created.
 
         Only the drill's tag counts, so that a cluster that somebody else has restored meanwhile is not adopted and
         deleted.
         """
-        drill_id = DrillInputs.of(step.inputs).drill
-        tagged_clusters = (cluster for cluster in self.plane.clusters() if cluster.tags.get(TAG) == drill_id)
+        drill_id = DrillInputs.of(self.planned.inputs).drill
+        tagged_clusters = (cluster for cluster in self.service.plane.clusters() if cluster.tags.get(TAG) == drill_id)
         return next(({TEMPORARY: cluster.cluster_id} for cluster in tagged_clusters), None)
 
-    def _admit_client(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        yield "calling AuthorizeSecurityGroupIngress"
-        cluster = self.account.cluster(earlier_results["cluster_id"])
-        self.use(AwsClusterGroups).admit(cluster, DrillAdmissionInputs.of(step.inputs).peers)
+
+class WaitForTemporaryCluster(WaitForCluster):
+    """Goes on only after a Conflict: without a response, an unlisted cluster would count as deleted."""
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        return _continue_on_error(super().run(_with_temporary_id(self.planned, results)), results, Conflict)
+
+
+class CreateTemporaryHsm(CreateHsm):
+    """Creates an HSM of the temporary cluster."""
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterable[Precondition]:
+        """A refusal would keep the temporary cluster from being deleted."""
+        return ()
+
+    @override
+    def before(self, results: StepResults) -> StepResults:
         return {}
 
-    def _compare(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        """Compare the temporary cluster with the manifest, and record the result, even an error, in the journal."""
-        result = _initial_result(step, earlier_results["cluster_id"], self.clock.now())
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        return _continue_on_error(super().run(_with_temporary_id(self.planned, results)), results)
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        return super().look(_with_temporary_id(self.planned, results))
+
+
+class WaitForTemporaryHsm(WaitForHsm):
+    """Waits for an HSM of the temporary cluster."""
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        return _continue_on_error(super().run(_with_temporary_id(self.planned, results)), results)
+
+
+@dataclass(frozen=True, kw_only=True)
+class AdmitDrillClient(Action[Drills]):
+    """Opens the temporary cluster's security group to the client host."""
+
+    action = DrillAction.ADMIT_CLIENT
+    permissions = ("ec2:AuthorizeSecurityGroupIngress",)
+    impact = Impact.NONE
+    is_repeatable = True
+
+    peers: tuple[str, ...]
+    """The CIDR blocks or security groups to allow."""
+    drill: DrillInputs
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        return _continue_on_error(self._admit(results), results)
+
+    def _admit(self, results: StepResults) -> Wait[StepResults]:
+        yield "calling AuthorizeSecurityGroupIngress"
+        cluster = self.service.account.cluster(self.drill.temporary_id(results))
+        self.service.use(AwsClusterGroups).admit(cluster, self.peers)
+        return {}
+
+
+@dataclass(frozen=True, kw_only=True)
+class CompareWithManifest(Action[Drills]):
+    """Compares the temporary cluster with the manifest, and records the result, even an error, in the journal."""
+
+    action = DrillAction.COMPARE_MANIFEST
+    permissions = ("cloudwatch:GetMetricData",)
+    impact = Impact.NONE
+
+    client: DrillHostInputs
+    comparison: ComparisonInputs
+    drill: DrillInputs
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return Uses(clients=(self.client.host,), settings=("user",))
+
+    @override
+    def secrets(self, operation: Operation) -> Iterator[StepSecret]:
+        """Yield the passwords of the source cluster's crypto users that must be prompted for."""
+        source = self.drill.source
+        for user in self.service.connection.logins.named_users(source):
+            if not self.service.connection.logins.has_password(source, user):
+                yield StepSecret(read=partial(self.service.connection.logins.get, source, user))
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        result = _initial_result(
+            self.drill, self.comparison, self.drill.temporary_id(results), self.service.clock.now()
+        )
         try:
             record = (
-                _early_end_record(result, earlier_results)
-                if "problem" in earlier_results
-                else (yield from self._read_and_judge(step, result))
+                _early_end_record(result, results)
+                if "problem" in results
+                else (yield from self._read_and_judge(result))
             )
         except HsmctlError as error:
             record = _record(replace(result, says=str(error), fix=error.hint))
-        self.journal.append(DRILL_RECORD_KIND, record)
+        self.service.journal.append(DRILL_RECORD_KIND, record)
         return {"result": str(record["result"])}
 
-    def _passwords_to_ask(self, step: Step, _: Operation) -> Iterator[StepSecret]:
-        """Yield the passwords of the source cluster's crypto users that must be prompted for."""
-        source = DrillInputs.of(step.inputs).source
-        for user in self.connection.logins.named_users(source):
-            if not self.connection.logins.has_password(source, user):
-                yield StepSecret(read=partial(self.connection.logins.get, source, user))
-
-    def _find_recorded_result(self, step: Step, _: StepResults) -> StepResults | None:
-        result = self._read_result(step)
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        result = self.service.read_result(self.planned)
         if result:
             return {"result": str(result)}
         return None
 
-    def _read_and_judge(self, step: Step, base: DrillResult) -> Wait[dict[str, object]]:
+    def _read_and_judge(self, base: DrillResult) -> Wait[dict[str, object]]:
         """Read the temporary cluster, compare it with the manifest, and return the record with the verdict.
 
         The manifest and the backup were taken at different times, so a difference may be a real change in the source
@@ -415,19 +495,22 @@ class Drills(Service):
         Args:
             base: The result so far, with the drill's ids and times but no verdict.
         """
-        client = DrillHostInputs.of(step.inputs)
-        cluster = yield from outlast_outage(partial(self.account.cluster, base.temporary_cluster), self.clock)
+        cluster = yield from outlast_outage(
+            partial(self.service.account.cluster, base.temporary_cluster), self.service.clock
+        )
         manifest = read_manifest(Path(base.manifest), base.manifest_sha256)
-        yield f"running cloudhsm-cli on {client.host}"
-        restored = self.use(DrillReader).read(client.host, cluster, manifest, own_file=bool(client.own_file))
+        yield f"running cloudhsm-cli on {self.client.host}"
+        restored = self.service.use(DrillReader).read(
+            self.client.host, cluster, manifest, own_file=bool(self.client.own_file)
+        )
         if manifest.hidden_keys and not restored.unread:
             restored = replace(restored, count=(yield from self._wait_for_key_count(cluster)))
         result = judge_drill(base, manifest, restored, InterimEvidence())
         if result.differences:
             yield "looking for changes between the manifest and the backup"
             references = [difference.reference for difference in result.differences]
-            evidence = self.use(DrillReader).read_interim(
-                client.host, manifest, base.backup_at, restored.unread.keys(), references
+            evidence = self.service.use(DrillReader).read_interim(
+                self.client.host, manifest, base.backup_at, restored.unread.keys(), references
             )
             result = judge_drill(base, manifest, restored, evidence)
         return self._comparison_record(result, manifest, restored)
@@ -441,39 +524,93 @@ class Drills(Service):
         if result.verdict is DrillVerdict.UNKNOWN:
             return _record(result)
         coverage = drill_coverage(result, manifest, restored)
-        return _record(result, rechecked=rechecked_failures(result.cluster_id, coverage, self.use(Backups).drills()))
+        return _record(
+            result, rechecked=rechecked_failures(result.cluster_id, coverage, self.service.use(Backups).drills())
+        )
 
     def _wait_for_key_count(self, cluster: Cluster) -> Wait[int | None]:
         """Return CloudWatch's count of the cluster's token keys; None if it does not arrive."""
 
         def read_counts() -> list[float]:
             ids = [hsm.hsm_id for hsm in cluster.active_hsms]
-            samples = self.use(AwsMetrics).samples(cluster.cluster_id, ids, KEY_METRIC, _KEY_COUNT_TIMEOUT)
+            samples = self.service.use(AwsMetrics).samples(cluster.cluster_id, ids, KEY_METRIC, _KEY_COUNT_TIMEOUT)
             return [values[-1].value for values in samples.values() if values]
 
         message = "waiting for CloudWatch to count the keys of other users"
-        poll_interval = self.connection.poll_interval
+        poll_interval = self.service.connection.poll_interval
         try:
             counts = yield from poll_until(
-                read_counts, bool, lambda _: message, clock=self.clock, every=poll_interval, limit=_KEY_COUNT_TIMEOUT
+                read_counts,
+                bool,
+                lambda _: message,
+                clock=self.service.clock,
+                every=poll_interval,
+                limit=_KEY_COUNT_TIMEOUT,
             )
         except HsmctlError:
             return None
         return int(max(counts))
 
-    def _unconfigure(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        client = DrillHostInputs.of(step.inputs)
-        yield f"connecting to {client.host}"
-        self.use(DrillReader).unconfigure(client.host, earlier_results["cluster_id"], own_file=bool(client.own_file))
+
+@dataclass(frozen=True, kw_only=True)
+class UnconfigureDrillClient(Action[Drills]):
+    """Removes the temporary cluster's configuration from the client host."""
+
+    action = DrillAction.UNCONFIGURE_CLIENT
+    impact = Impact.NONE
+    is_repeatable = True
+
+    client: DrillHostInputs
+    drill: DrillInputs
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return Uses(clients=(self.client.host,))
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield f"connecting to {self.client.host}"
+        self.service.use(DrillReader).unconfigure(
+            self.client.host, self.drill.temporary_id(results), own_file=bool(self.client.own_file)
+        )
         return {}
 
-    def _report(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """End the operation, with DrillNotPassed unless the test passed. The cluster is deleted by then."""
-        result = self.result(step)
+
+@dataclass(frozen=True, kw_only=True)
+class ReportDrill(Action[Drills]):
+    """Ends the operation, with DrillNotPassed unless the test passed. The cluster is deleted by then."""
+
+    action = DrillAction.REPORT_DRILL
+    effect = Effect.WAIT
+    impact = Impact.NONE
+
+    drill: DrillInputs
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        result = self.service.result(self.planned)
         yield result.verdict
         if result.verdict is not DrillVerdict.PASSED:
             raise DrillNotPassed(result)
         return {}
+
+
+def _drill_steps(drill: DrillInputs, client: DrillClient, zone: str, comparison: ComparisonInputs) -> tuple[Step, ...]:
+    """Return the steps after the cluster's creation: admit the client, add HSMs, compare, clean up and report."""
+    host = DrillHostInputs(host=client.name, own_file="yes" if client.own_file else "")
+    add_hsms = add_steps(Cluster(cluster_id="", state=ClusterState.ACTIVE, region=""), [zone] * client.hsms)
+    return (
+        AdmitDrillClient(peers=client.peers, drill=drill).step(
+            f"allow {client.name} ({', '.join(client.peers)}) in the temporary cluster's security group"
+        ),
+        *drill.add_to_steps(add_hsms),
+        CompareWithManifest(client=host, comparison=comparison, drill=drill).step(
+            f"read users and keys through {client.name}, compare them with the manifest, record the result"
+        ),
+        *removal_steps(drill),
+        UnconfigureDrillClient(client=host, drill=drill).step(f"remove its configuration from {client.name}"),
+        ReportDrill(drill=drill).step("report the result"),
+    )
 
 
 def _signature_precondition(signed: VerifiedManifest) -> Precondition:
@@ -492,68 +629,39 @@ def _warnings(client: DrillClient, manifest_at: datetime, backup_at: datetime) -
         yield f"while the keys are read, other users of cloudhsm-cli on {client.name} must give --cluster-id"
 
 
-def _target_temporary_cluster(runner: Runner) -> Runner:
-    """Wrap a runner so that it gets the temporary cluster's id as the earlier result `cluster_id`.
-
-    A `cluster_id` that it returns is stored under `TEMPORARY`. If the runner has no `look`, an interrupted step is run
-    again.
-    """
-
-    def add_cluster_id(step: Step, earlier_results: StepResults) -> StepResults:
-        return {
-            **earlier_results,
-            "cluster_id": earlier_results.get(TEMPORARY) or DrillInputs.of(step.inputs).temporary_cluster or "",
-        }
-
-    def run(step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        step_results = yield from runner.run(step, add_cluster_id(step, earlier_results))
-        return {TEMPORARY if name == "cluster_id" else name: value for name, value in step_results.items()}
-
-    def look(step: Step, earlier_results: StepResults) -> StepResults | None:
-        if runner.look:
-            return runner.look(step, add_cluster_id(step, earlier_results))
-        return None
-
-    return Runner(
-        run,
-        look,
-        late=runner.late,
-        uses=runner.uses,
-        secrets=runner.secrets,
-        impact=runner.impact,
-        checks=runner.checks,
-    )
+def _with_temporary_id(step: Step, results: StepResults) -> StepResults:
+    """Return the earlier results with the temporary cluster's id as `cluster_id`, for a step of any cluster."""
+    return {**results, "cluster_id": DrillInputs.of(step.inputs).temporary_id(results)}
 
 
-def _continue_on_error(runner: Runner, error_type: type[HsmctlError] = HsmctlError) -> Runner:
-    """Wrap a runner so that its error becomes the result `problem`, and the operation goes on to clean up.
+def _continue_on_error(
+    run: Wait[StepResults], earlier_results: StepResults, error_type: type[HsmctlError] = HsmctlError
+) -> Wait[StepResults]:
+    """Run a step so that its error becomes the result `problem`, and the operation goes on to clean up.
 
     The step is skipped if an earlier one had a problem. OperationFailed means that AWS could not restore the backup.
 
     Args:
+        run: The step's work, which has not begun.
         error_type: The other errors that are caught.
     """
-
-    def run(step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        if "problem" in earlier_results:
-            yield "skipped"
-            return {}
-        try:
-            return (yield from runner.run(step, earlier_results))
-        except OperationFailed as error:
-            step_results = {"problem": str(error), "restored": "no"}
-        except error_type as error:
-            step_results = {"problem": str(error), "fix": error.hint}
-        yield f"failed: {step_results['problem']}"
-        return step_results
-
-    return replace(runner, run=run, checks=None)  # a refusal would keep the temporary cluster from being deleted
+    if "problem" in earlier_results:
+        yield "skipped"
+        return {}
+    try:
+        return (yield from run)
+    except OperationFailed as error:
+        step_results = {"problem": str(error), "restored": "no"}
+    except error_type as error:
+        step_results = {"problem": str(error), "fix": error.hint}
+    yield f"failed: {step_results['problem']}"
+    return step_results
 
 
-def _initial_result(step: Step, temporary_cluster: str, now: datetime) -> DrillResult:
+def _initial_result(
+    inputs: DrillInputs, comparison: ComparisonInputs, temporary_cluster: str, now: datetime
+) -> DrillResult:
     """Return a result that has no verdict yet. Its fix is the advice for the case that the backup is bad."""
-    inputs = DrillInputs.of(step.inputs)
-    comparison = ComparisonInputs.of(step.inputs)
     previous_backup_id = comparison.older
     return DrillResult(
         drill_id=inputs.drill,

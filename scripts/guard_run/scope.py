@@ -11,6 +11,7 @@ GUARDED = (
     "cluster/change_preconditions.py",
     "cluster/clusters.py",
     "cluster/guards.py",
+    "cluster/hsm_actions.py",
     "cluster/hsms.py",
     "cluster/parking_plans.py",
     "cluster/safety_checks.py",

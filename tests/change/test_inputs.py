@@ -16,9 +16,10 @@ from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.change.rules.shared_inputs import StepAccess, StepDrill, StepHsm, StepUser
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion
 from hsmctl.host.approval import AdminAccess
-from hsmctl.initialization.rules.activation_steps import NewAdmin
+from hsmctl.initialization.activation import CreateAdmin
 from hsmctl.password.history import OldPassword
-from hsmctl.recovery.rules.drill_steps import DrillAdmissionInputs, DrillInputs
+from hsmctl.recovery.drills import AdmitDrillClient
+from hsmctl.recovery.rules.drill_steps import DrillInputs
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,8 +62,8 @@ def test_a_suggested_command_stays_a_command():
     [
         (StepAccess, [AdminAccess]),
         (StepHsm, [HsmCreation, HsmDeletion]),
-        (StepUser, [CreationInputs, RotationInputs, OldPassword, NewAdmin]),
-        (StepDrill, [DrillInputs, DrillAdmissionInputs]),
+        (StepUser, [CreationInputs, RotationInputs, OldPassword, CreateAdmin]),
+        (StepDrill, [DrillInputs, AdmitDrillClient]),
     ],
 )
 def test_shared_inputs_read_any_step_by_the_names_that_the_areas_store(shared, writers):

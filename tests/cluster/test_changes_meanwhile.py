@@ -26,6 +26,7 @@ from hsmctl.change.rules.plan import Effect
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
+from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 
 pytest_plugins = ["support.changes.fixtures"]
@@ -261,7 +262,7 @@ def test_a_migration_is_done_when_the_cluster_is_active_with_the_new_type(tmp_pa
     world, connection = opened(cluster, tmp_path)
     wait = connection.use(Clusters).plan_migrate(cluster, "hsm2m.medium", {}).steps[-1]
     world.plane.held[CLUSTER] = replace(cluster, state=state, hsm_type=hsm_type)
-    progress = connection.use(Clusters).runners()[wait.action].run(wait, {"cluster_id": CLUSTER})
+    progress = connection.use(ClusterSteps).playbook().action(wait).run({"cluster_id": CLUSTER})
     assert (len(list(islice(progress, 2))) < 2) is done
 
 

@@ -31,9 +31,11 @@ from hsmctl.change.rules.precondition import Precondition
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.guards import Guards
+from hsmctl.cluster.hsm_actions import WaitForCounts
 from hsmctl.cluster.hsms import Hsms, wanted_counts
+from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.hsm_steps import AwaitedCounts, HsmCreation
+from hsmctl.cluster.rules.hsm_steps import HsmCreation
 from hsmctl.cluster.rules.scale import balanced_counts, scale_change
 from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Connection
@@ -605,14 +607,20 @@ def test_the_wait_for_a_new_hsm_ends_with_the_reason_of_its_failure(scene_world)
     )
     step = Step(action="wait-hsm", says="", inputs=HsmCreation(zone=first.zone, wanted=2, name="hsm").stored())
     with pytest.raises(Conflict, match="creation failed"):
-        list(connect(scene_world).use(Hsms)._wait_active(step, {"cluster_id": CLUSTER, "hsm": first.hsm_id}))
+        list(
+            connect(scene_world)
+            .use(ClusterSteps)
+            .playbook()
+            .action(step)
+            .run({"cluster_id": CLUSTER, "hsm": first.hsm_id})
+        )
 
 
 @pytest.mark.extended
 def test_the_wait_for_counts_ends_if_the_new_hsm_is_gone(scene_world):
-    step = Step(action="wait-counts", says="", inputs=AwaitedCounts(replaced=HSMS[0], remaining=HSMS[1:]).stored())
+    step = WaitForCounts(replaced=HSMS[0], remaining=HSMS[1:]).step("")
     with pytest.raises(Conflict, match="the new HSM no longer exists"):
-        list(connect(scene_world).use(Hsms)._wait_counts(step, {"cluster_id": CLUSTER}))
+        list(connect(scene_world).use(ClusterSteps).playbook().action(step).run({"cluster_id": CLUSTER}))
 
 
 @pytest.mark.parametrize(("shares_zone", "is_warned"), [(False, True), (True, False)])

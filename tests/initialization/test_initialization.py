@@ -29,8 +29,8 @@ from support.world import CLUSTER, NOW
 
 from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
+from hsmctl.cluster.hsm_actions import add_steps
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
-from hsmctl.cluster.rules.hsm_steps import add_steps
 from hsmctl.cluster.rules.initialization import CaChoice, CaKind, HardwareCheck, InitializationStep
 from hsmctl.initialization.initialization import Initializations
 

@@ -12,7 +12,7 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.host.rules.client_check import UNCONFIGURED
-from hsmctl.initialization.rules.activation_steps import login_test_step
+from hsmctl.initialization.activation import login_test_step
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.subnet_paths import SubnetPath
 

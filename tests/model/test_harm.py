@@ -8,7 +8,7 @@ from support.model.team import FIRST_HOST, SECOND_HOST
 from support.model.timeline import HOUR
 from support.outcomes.shapes import SHAPES, site_of
 
-from hsmctl.cluster.rules.hsm_steps import remove_steps
+from hsmctl.cluster.hsm_actions import remove_steps
 
 OVERRIDES = ("--allow-outage", "--allow-unreachable", "--allow-stale-clients", "--allow-single-az", "--allow-last-copy")
 

@@ -11,11 +11,11 @@ from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction
-from hsmctl.recovery.drill_removal import DrillRemoval
+from hsmctl.recovery.drills import Drills
 from hsmctl.recovery.rules.drill_steps import DrillInputs
 from hsmctl.status.rules.drill_leftovers import TAG
 
-INPUTS = DrillInputs(drill="drill-1", source=CLUSTER, backup=BACKUP, region=REGION)
+INPUTS = DrillInputs(drill="drill-1", source=CLUSTER, backup=BACKUP, region=REGION, temporary_cluster=TEMPORARY)
 OWN = replace(three_hsms(), cluster_id=TEMPORARY, subnets={ZONES[0]: "subnet-a"}, hsms=(), tags={TAG: "drill-1"})
 
 
@@ -29,9 +29,9 @@ def world(tmp_path):
 
 def first_attempt(world, action):
     """What is still there after the first attempt of a step; None if the step is done."""
-    runner = world.hsmctl(folder=world.folder).use(DrillRemoval).runners()[action]
+    playbook = world.hsmctl(folder=world.folder).use(Drills).playbook()
     step = Step(action=action, says="delete", inputs=INPUTS.stored())
-    return next(runner.run(step, {"cluster_id": TEMPORARY}), None)
+    return next(playbook.action(step).run({}), None)
 
 
 @pytest.mark.parametrize(

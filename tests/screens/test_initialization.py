@@ -16,8 +16,9 @@ from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.plan import Step
+from hsmctl.cluster.clusters import create_cluster_step
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step
+from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.initialization.rules.up_steps import NOUN, UpAction
 from hsmctl.screens.frame.plan_change import _show_result, confirm_and_apply, cover_and_run
 from hsmctl.screens.state.facts.cluster_progress import ClusterProgress

@@ -18,8 +18,8 @@ from support.world import HSMS, NOW, World, three_hsms
 from hsmctl.base.clock import raise_if_stopped
 from hsmctl.change.rules.event import OperationFinished, OperationStarted, StepDone
 from hsmctl.change.rules.plan import Step
+from hsmctl.cluster.hsm_actions import remove_steps
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.hsm_steps import remove_steps
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.facts.step_counter import counted_steps
 from hsmctl.screens.state.facts.watched_repairs import with_running_plan

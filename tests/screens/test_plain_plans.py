@@ -14,8 +14,9 @@ from hsmctl.base.settings.editor import ConfigFile
 from hsmctl.base.settings.hints import FILE, NAME, NUMBER, PASSWORD_SOURCE, config_set, set_token
 from hsmctl.base.settings.loader import read
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.cluster.clusters import create_cluster_step, wait_cluster_step
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step, wait_cluster_step
+from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.initialization.rules.up_steps import UpAction
 from hsmctl.screens.forms.advised_settings import set_advised, settings_form
 from hsmctl.screens.state.facts.step_counter import numbered_rows

@@ -14,8 +14,8 @@ from hsmctl.base.settings.loader import read
 from hsmctl.change.rules.operation import StepState, operations
 from hsmctl.change.rules.plan import Effect, Precondition, Step
 from hsmctl.change.rules.plan_rows import plan_rows, row_state
+from hsmctl.cluster.clusters import wait_cluster_step
 from hsmctl.cluster.hsms import Hsms
-from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
 from hsmctl.screens.state.facts.step_counter import numbered_rows, position_text
 from hsmctl.screens.state.settings.typed_settings import CA_FILE, HOSTS, shell_line
 from hsmctl.screens.state.words.alike_steps import merge_alike_rows

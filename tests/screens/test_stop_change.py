@@ -4,6 +4,7 @@ from dataclasses import replace
 from threading import Event
 
 import pytest
+from support.changes.stand_in_steps import altered
 from support.screens.held_changes import HeldChanges
 from support.screens.stage import NEVER, PATIENCE, opened, staged
 from support.world import CLUSTER, NOW, World, three_hsms
@@ -52,7 +53,7 @@ def test_no_step_is_started_after_a_stop(during_checks, tmp_path):
         return {}
 
     wait = plan.steps[1].action
-    playbook = replace(playbook, runners={**playbook.runners, wait: replace(playbook.runners[wait], before=before)})
+    playbook = replace(playbook, actions={**playbook.actions, wait: altered(playbook.actions[wait], before=before)})
 
     def run():
         for event in connection.operations.apply(plan, playbook):
@@ -86,8 +87,8 @@ def test_a_step_that_has_begun_stops_only_before_its_change(message, fresh_check
         return {}
 
     action = plan.steps[0].action
-    runner = replace(playbook.runners[action], run=change, fresh_checks=fresh_checks)
-    playbook = replace(playbook, runners={**playbook.runners, action: runner})
+    kind = altered(playbook.actions[action], run=change, fresh_checks=fresh_checks)
+    playbook = replace(playbook, actions={**playbook.actions, action: kind})
     with stoppable(request), pytest.raises(KeyboardInterrupt):
         list(connection.operations.apply(plan, playbook))
     assert bool(changes) is is_changed

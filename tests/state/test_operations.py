@@ -12,7 +12,8 @@ from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable
 from hsmctl.change.rules.event import StepDone, StepStarted
 from hsmctl.change.rules.operation import StepState, operations
 from hsmctl.cluster.hsms import Hsms
-from hsmctl.cluster.rules.initialization import HardwareCheck, verify_step
+from hsmctl.cluster.rules.initialization import HardwareCheck
+from hsmctl.initialization.initialization import verify_step
 from hsmctl.state.rules.lease import LIFE
 
 EXPIRY = LIFE.total_seconds() + 1

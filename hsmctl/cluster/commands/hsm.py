@@ -25,9 +25,10 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import View
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.commands.hsm_output import HsmRow, hsm_table, read_hsm_rows
+from hsmctl.cluster.hsm_actions import catch_up_step, compare_counts_step
 from hsmctl.cluster.hsm_quota import HsmQuota
 from hsmctl.cluster.hsms import Hsms, check_size
-from hsmctl.cluster.rules.hsm_steps import catch_up_step, compare_counts_step, find_hsm
+from hsmctl.cluster.rules.hsm_steps import find_hsm
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers

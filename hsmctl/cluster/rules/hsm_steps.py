@@ -1,43 +1,24 @@
-"""Builds the plan steps that add HSMs to a cluster and remove them, and checks their outcome.
-
-Each step states how many HSMs its zone has afterwards, so it can be repeated safely: an HSM that CloudHSM replaced
-under a new id, and one whose creation got no answer, count like any other. The counts are of `existing_hsms`, which
-includes HSMs that are being created, but not those being deleted.
-"""
+"""The inputs of the steps in `hsm_actions.py` that other code reads and changes, and the checks of their outcome."""
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import timedelta
 
-from hsmctl.aws.cluster import SERVING_STATES, Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
+from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, NotFound, Partial
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed, StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.cluster_steps import DESCRIBE_PERMISSIONS
 from hsmctl.cluster.rules.safety_checks import existing_hsms
-
-USUAL_CREATION_TIME = timedelta(minutes=6)
-"""CreateHsm to ACTIVE took about 313 s on a small hsm2m cluster (a third party's measurement)."""
 
 _SIZE = "size"
 _DEGRADED = "degraded"
 """`_SIZE` and `_DEGRADED` name the step results that report a wrong final size and DEGRADED HSMs."""
-
-_CREATE_PERMISSIONS = (
-    "cloudhsm:CreateHsm",
-    "ec2:CreateNetworkInterface",
-    "ec2:DescribeNetworkInterfaces",
-    "ec2:AuthorizeSecurityGroupIngress",
-    "ec2:DescribeSubnets",
-)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -95,20 +76,6 @@ class FinalSize(Inputs):
     """How many HSMs the cluster should have by then."""
     allow_degraded: str | None = None
     """The reason for counting a DEGRADED HSM among them."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class AwaitedCounts(Inputs):
-    """The inputs of the wait for key counts."""
-
-    cluster: str | None = None
-    replaced: str | None = None
-    """The old HSM, whose count may differ; None if all counts must agree."""
-    remaining: tuple[str, ...] | None = None
-    """The HSMs that stay beside `replaced`; any other is the new one."""
-    leaving: tuple[str, ...] | None = None
-    allow_unequal: str | None = None
-    """The operator's reason for not comparing the `leaving` HSMs."""
 
 
 def hsm_deletions(steps: Iterable[Step]) -> list[HsmDeletion]:
@@ -176,59 +143,6 @@ def check_size(plan: Plan, results: StepResults) -> None:
     raise Partial(what, "something else changed the cluster meanwhile", fix)
 
 
-def add_steps(cluster: Cluster, zones: Sequence[str], preconditions: tuple[Precondition, ...] = ()) -> tuple[Step, ...]:
-    """Return the steps that create an HSM in each of `zones` and wait for it; a zone can be repeated.
-
-    The HSMs are created one at a time, because it is UNCONFIRMED whether AWS accepts a second CreateHsm meanwhile.
-    """
-    counts = Counter(hsm.zone for hsm in existing_hsms(cluster))
-    steps: list[Step] = []
-    for index, zone in enumerate(zones):
-        counts[zone] += 1
-        create = create_step(cluster, zone, counts[zone], f"hsm_{index}", preconditions)
-        steps += (create, wait_step(zone, counts[zone], f"hsm_{index}"))
-    return tuple(steps)
-
-
-def create_step(
-    cluster: Cluster, zone: str, wanted: int, name: str, preconditions: tuple[Precondition, ...] = (), address: str = ""
-) -> Step:
-    """Return the step that calls CreateHsm in a zone.
-
-    Args:
-        wanted: How many HSMs the zone has afterwards.
-        name: The name of the step result that will hold the new HSM's id.
-        address: The IP address that the HSM must get; empty for any.
-    """
-    says = f"create an HSM in {zone}"
-    if address:
-        says += f" at {address}"
-    return Step(
-        action=ClusterAction.CREATE_HSM,
-        says=says,
-        inputs=HsmCreation(zone=zone, wanted=wanted, name=name, address=address or None).stored(),
-        states=SERVING_STATES if cluster.state in SERVING_STATES else frozenset({cluster.state}),
-        permissions=_CREATE_PERMISSIONS,
-        preconditions=preconditions,
-    )
-
-
-def wait_step(zone: str, wanted: int, name: str) -> Step:
-    """Return the step that waits until a zone has `wanted` HSMs and the new one is ACTIVE.
-
-    Args:
-        name: The name of the step result that holds the new HSM's id.
-    """
-    return Step(
-        action=ClusterAction.WAIT_HSM,
-        says="wait until the HSM is ACTIVE",
-        effect=Effect.WAIT,
-        inputs=HsmCreation(zone=zone, wanted=wanted, name=name).stored(),
-        permissions=DESCRIBE_PERMISSIONS,
-        usual=USUAL_CREATION_TIME,
-    )
-
-
 def with_old_addresses(steps: Sequence[Step], old_addresses: Mapping[str, Sequence[str]]) -> tuple[Step, ...]:
     """Return the steps with each CreateHsm asking for an old address of its zone, while any are left."""
     unused_addresses = {zone: list(addresses) for zone, addresses in old_addresses.items()}
@@ -244,79 +158,6 @@ def with_old_addresses(steps: Sequence[Step], old_addresses: Mapping[str, Sequen
         return replace(step, says=says, inputs=replace(creation, old_address=address).stored())
 
     return tuple(map(with_old_address, steps))
-
-
-def check_clients_step() -> Step:
-    """Return the step that compares the addresses on the client hosts with those of the HSMs."""
-    says = "check which clients need new addresses"
-    return Step(action=ClusterAction.CHECK_ADDRESSES, says=says, effect=Effect.WAIT, permissions=DESCRIBE_PERMISSIONS)
-
-
-def compare_counts_step(cluster: Cluster) -> Step:
-    """Return the step that waits until all ACTIVE HSMs have had equal token key counts for some time."""
-    return Step(
-        action=ClusterAction.WAIT_COUNTS,
-        says="wait until all HSMs hold the same number of token keys",
-        effect=Effect.WAIT,
-        inputs=AwaitedCounts(cluster=cluster.cluster_id).stored(),
-        permissions=("cloudwatch:GetMetricData", *DESCRIBE_PERMISSIONS),
-        usual=timedelta(minutes=20),
-    )
-
-
-def catch_up_step(cluster: Cluster, replaced: str) -> Step:
-    """Return the step that waits until a new HSM holds as many token keys as the HSMs that remain.
-
-    Args:
-        replaced: The id of the HSM that is being replaced, whose count may differ.
-    """
-    remaining = [hsm.hsm_id for hsm in cluster.active_hsms if hsm.hsm_id != replaced] or [replaced]
-    return replace(
-        compare_counts_step(cluster),
-        says="wait until the new HSM holds as many token keys as those that remain",
-        inputs=AwaitedCounts(cluster=cluster.cluster_id, replaced=replaced, remaining=tuple(remaining)).stored(),
-    )
-
-
-def remove_steps(
-    cluster: Cluster,
-    hsms: Sequence[Hsm],
-    preconditions: tuple[Precondition, ...],
-    joining: Mapping[str, int],
-    *,
-    to_nothing: bool = False,
-) -> tuple[Step, ...]:
-    """Return the steps that delete HSMs one after the other; `preconditions` are checked before each.
-
-    Args:
-        joining: By zone, the number of HSMs that earlier steps of the plan create.
-        to_nothing: Whether the cluster has no HSM afterwards.
-    """
-    counts = Counter(hsm.zone for hsm in existing_hsms(cluster))
-    counts.update(joining)
-    known_ids = tuple(sorted(hsm.hsm_id for hsm in existing_hsms(cluster)))
-    steps: list[Step] = []
-    for hsm in hsms:
-        counts[hsm.zone] -= 1
-        deletion = HsmDeletion(hsm=hsm.hsm_id, zone=hsm.zone, keep=counts[hsm.zone], known=known_ids)
-        last = None
-        if to_nothing and hsm is hsms[-1]:
-            last = "yes"
-        placed = replace(deletion, last=last, address=hsm.address or "", interface=hsm.eni_id or None)
-        steps.append(_delete_step(placed, preconditions))
-        steps.append(_wait_gone_step(deletion))
-    return tuple(steps)
-
-
-def wait_backup_step(cluster: Cluster) -> Step:
-    """Return the step that waits for the backup that CloudHSM takes when an HSM is deleted."""
-    return Step(
-        action=ClusterAction.WAIT_BACKUP,
-        says="wait until the new backup is READY, and record its ID",
-        effect=Effect.WAIT,
-        inputs={"cluster": cluster.cluster_id},
-        permissions=("cloudhsm:DescribeBackups",),
-    )
 
 
 def check_may_add(cluster: Cluster, zones: Sequence[str]) -> None:
@@ -378,28 +219,4 @@ def find_hsm(cluster: Cluster, name: str) -> Hsm:
         f"{cluster.cluster_id} has no HSM {name}",
         f"its HSMs: {hsm_ids}",
         Command("hsm list", cluster=cluster.cluster_id),
-    )
-
-
-def _delete_step(deletion: HsmDeletion, preconditions: tuple[Precondition, ...]) -> Step:
-    states = {ClusterState.ACTIVE, ClusterState.UNINITIALIZED, ClusterState.INITIALIZED, ClusterState.DEGRADED}
-    return Step(
-        action=ClusterAction.DELETE_HSM,
-        says=f"delete {deletion.hsm} in {deletion.zone}",
-        effect=Effect.DESTROY,
-        inputs=deletion.stored(),
-        states=frozenset(states),
-        permissions=("cloudhsm:DeleteHsm", "ec2:DeleteNetworkInterface"),
-        preconditions=preconditions,
-    )
-
-
-def _wait_gone_step(deletion: HsmDeletion) -> Step:
-    return Step(
-        action=ClusterAction.WAIT_GONE,
-        says=f"wait until {deletion.hsm} is deleted",
-        effect=Effect.WAIT,
-        inputs=deletion.stored(),
-        permissions=DESCRIBE_PERMISSIONS,
-        usual=timedelta(minutes=5),
     )

@@ -1,4 +1,4 @@
-"""The rules of a cluster's initialization: its current stage, what may happen next, and its steps.
+"""The rules of a cluster's initialization: its current stage, and what may happen next.
 
 `cluster init` and `cluster up` call these functions with the cluster as AWS describes it and with an `Initialization`,
 which is hsmctl's stored record of what was fetched, verified and signed so far.
@@ -20,10 +20,6 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed
-from hsmctl.change.rules.plan import Effect, Step
-from hsmctl.change.rules.uses import Uses
-from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.cluster_steps import DESCRIBE_PERMISSIONS
 from hsmctl.state.rules.initialization import Initialization
 
 SHORT_ANCHOR = timedelta(days=5 * 365)
@@ -116,18 +112,6 @@ class HardwareCheck(_GivenOptions):
     manufacturer_root: str = ""
     skip: str = ""
     """The operator's reason for not verifying it."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class Submission(Inputs):
-    """The inputs of the step that calls InitializeCluster."""
-
-    anchor_sha256: str | None = None
-    """The SHA-256 of the CA certificate that the operator confirmed; None if no CA had signed yet."""
-    host: str | None = None
-    """The client host that is to activate the cluster, and must reach its HSM first."""
-    waived: str | None = None
-    """The operator's reason for not testing that `host` reaches the HSM."""
 
 
 def initialization_status(cluster: Cluster, initialization: Initialization, csr_sha256: str) -> InitializationStatus:
@@ -254,87 +238,3 @@ def certificate_warnings(end: datetime, anchor_end: datetime, now: datetime) -> 
     days = pluralize((end - now).days, "day")
     warning = f"the cluster's certificate expires on {end:%Y-%m-%d}, in {days}, and can never be replaced"
     return (f"{warning}; AWS's guide signs it for 3652 days",)
-
-
-def check_ca_steps(authority: CaChoice) -> tuple[Step, ...]:
-    """Return the step that tests whether the chosen CA can sign; no step if the CA needs no secret."""
-    if authority.is_software:
-        says = "check the passphrase of the CA's key"
-    elif authority.ca is CaKind.TOKEN:
-        says = "log in to the cluster or token with the CA's key"
-    else:
-        return ()
-    return (Step(action=ClusterAction.CHECK_CA, says=says, effect=Effect.WAIT, inputs=authority.stored()),)
-
-
-def fetch_step() -> Step:
-    """Return the step that waits for the CSR of the first HSM and fetches it.
-
-    `Effect.WAIT` marks any step that changes nothing in AWS and can be repeated. The steps that verify and sign have it
-    too.
-    """
-    return Step(
-        action=ClusterAction.WAIT_CSR,
-        says="fetch the CSR and the certificates",
-        effect=Effect.WAIT,
-        permissions=DESCRIBE_PERMISSIONS,
-    )
-
-
-def verify_step(identity: HardwareCheck) -> Step:
-    """Return the step that verifies the hardware, or records that this was skipped."""
-    says = "verify both hardware certificate chains"
-    if identity.skip:
-        says = "skip the hardware check (UNVERIFIED)"
-    return Step(action=ClusterAction.VERIFY_IDENTITY, says=says, effect=Effect.WAIT, inputs=identity.stored())
-
-
-def verify_uses(step: Step) -> Uses:
-    """Return the files or the setting from which a hardware check takes its root certificates."""
-    identity = HardwareCheck.of(step.inputs)
-    if identity.skip:
-        return Uses()
-    if identity.aws_root:
-        return Uses(files=(identity.aws_root, identity.manufacturer_root))
-    return Uses(settings=("hardware_roots",))
-
-
-def sign_step(authority: CaChoice, description: str) -> Step:
-    """Return the step that signs the CSR with the chosen CA."""
-    return Step(
-        action=ClusterAction.SIGN_CSR,
-        says=f"sign the HSM's CSR: {description}",
-        effect=Effect.WAIT,
-        inputs=authority.stored(),
-    )
-
-
-def sign_uses(step: Step) -> Uses:
-    """Return the files, token and settings that the signing step needs."""
-    authority = CaChoice.of(step.inputs)
-    files = [authority.certificate, authority.passphrase_file, authority.signed, authority.anchor]
-    if not authority.token:  # on a token, the key is a name
-        files.insert(0, authority.key)
-    settings: tuple[str, ...] = ()
-    if authority.ca is CaKind.CONTEXT:
-        settings = ("customer_ca",)
-    return Uses(files=tuple(files), tokens=(authority.token,), settings=settings)
-
-
-def submit_step(submission: Submission) -> Step:
-    """Return the step that calls InitializeCluster, which cannot be undone.
-
-    `Effect.DESTROY` marks such a step, so that resuming it needs a new confirmation. `states` are the cluster states in
-    which it may run.
-    """
-    says = "send the signed certificate and the trust anchor to AWS"
-    if submission.host and not submission.waived:
-        says = f"check that {submission.host} reaches the HSM, then {says}"
-    return Step(
-        action=ClusterAction.INITIALIZE,
-        says=says,
-        inputs=submission.stored(),
-        effect=Effect.DESTROY,
-        states=frozenset({ClusterState.UNINITIALIZED}),
-        permissions=("cloudhsm:InitializeCluster",),
-    )

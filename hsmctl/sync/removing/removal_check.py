@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta
@@ -14,14 +14,11 @@ from functools import partial
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.asking import Asking, is_asking
 from hsmctl.base.errors import Conflict, Denied, Unreachable
-from hsmctl.base.polling import Wait
 from hsmctl.base.progress import PROGRESS
-from hsmctl.change.operations import Playbook
-from hsmctl.change.playbook import Run
+from hsmctl.change.playbook import Reader
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
-from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import remaining_deletions
 from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
@@ -30,7 +27,6 @@ from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
 from hsmctl.state.rules.observation import NEVER
 from hsmctl.state.rules.roster import FIRST_METRICS
-from hsmctl.sync.evidence.reported_risks import ReportedRisks
 from hsmctl.sync.removing.deletion_passwords import DeletionPasswords
 from hsmctl.sync.removing.last_copy_search import BEFORE_DELETION, LastCopySearch
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
@@ -102,22 +98,9 @@ class RemovalCheck(Service):
                 cluster = self.account.cluster(plan.cluster_id)
                 self._ask_without_listing(cluster, _inputs(steps[0], plan, "").leaving)
 
-    def added_to(self, playbook: Playbook) -> Playbook:
-        """Teach a playbook to repeat this check, and to add it to every deletion that lacks it."""
-        recheck = partial(self._recheck, self.clock.now())
-        action = ClusterAction.DELETE_HSM
-        playbook = playbook.with_required_check(action, SafetyCheck.LAST_COPY, recheck, _add_missing_check)
-        runner = playbook.runners[action]
-        upgraded = replace(
-            runner,
-            run=partial(self._delete, runner.run),
-            upgrade=lambda step, plan: _without_most_keys(runner.upgrade(step, plan)),
-        )
-        return replace(playbook, runners={**playbook.runners, action: upgraded})
-
-    def _delete(self, run: Run, step: Step, results: StepResults) -> Wait[StepResults]:
-        with self.use(ReportedRisks).deleting(results["cluster_id"], StepHsm.of(step.inputs).hsm):
-            return (yield from run(step, results))
+    def readers(self) -> Mapping[str, Reader]:
+        """Return the function that repeats this check in a run that begins now."""
+        return {SafetyCheck.LAST_COPY: partial(self._recheck, self.clock.now())}
 
     def reads_keys(self, cluster: Cluster) -> bool:
         """Return whether the check lists the keys itself, which needs a password and a client host."""
@@ -330,6 +313,13 @@ def _inputs(step: Step, plan: Plan, unchecked_reason: str) -> LastCopyInputs:
 
 def _with_checks(step: Step, *checks: Precondition) -> Step:
     return replace(step, preconditions=(*step.preconditions, *checks))
+
+
+def with_last_copy_check(deletion: Step, plan: Plan) -> Step:
+    """Return a deletion that does not run without this check, whoever planned it."""
+    if all(check.key != SafetyCheck.LAST_COPY for check in deletion.preconditions):
+        deletion = _add_missing_check(deletion, plan)
+    return _without_most_keys(deletion)
 
 
 def _add_missing_check(step: Step, plan: Plan) -> Step:

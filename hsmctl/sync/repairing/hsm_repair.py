@@ -14,10 +14,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
+
+from typing_extensions import override
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal, is_refused_as_sent
@@ -25,8 +27,8 @@ from hsmctl.base.command import Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, NotFound, Partial
 from hsmctl.base.polling import Wait, outlast_outage, poll_until
 from hsmctl.base.time_limit import end_of_limit
-from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.playbook import Run
+from hsmctl.change.action import Action, served_by
+from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.event import ENDED_EARLY, ENDING_FIX, ENDING_WHY
 from hsmctl.change.rules.impact import HoldTerms, Impact
 from hsmctl.change.rules.inputs import Inputs
@@ -35,10 +37,11 @@ from hsmctl.change.rules.operation import FailedUnanswered, Operation, Operation
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.change.storage import Hold
+from hsmctl.cluster.hsm_actions import add_steps, remove_steps, wait_step
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.count_gaps import SETTLED
-from hsmctl.cluster.rules.hsm_steps import HsmCreation, add_steps, check_may_add, find_hsm, remove_steps, wait_step
+from hsmctl.cluster.rules.hsm_steps import HsmCreation, check_may_add, find_hsm
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys
 from hsmctl.cluster.rules.scale import hsm_counts
 from hsmctl.cluster.rules.staying import HsmLife
@@ -65,23 +68,7 @@ _POLLS_BETWEEN_CHECKS = 8
 """While it waits for AWS to copy a key, the keys are listed this much more rarely than AWS is usually polled."""
 _UNRESOLVED = "unresolved"
 """The result that has a problem with keys which outlasts the repair."""
-_CHECK_PERMISSIONS = ("cloudhsm:DescribeClusters", "cloudwatch:GetMetricData")
 BlockedZones = Callable[[Cluster], Mapping[str, int]]
-
-
-@dataclass(frozen=True, kw_only=True)
-class _NewHold(Inputs):
-    reason: str
-    set_at: str
-    set_by: str
-
-
-@dataclass(frozen=True, kw_only=True)
-class _CopyDeadline(Inputs):
-    faulty: str
-    until: str
-    if_uncertain: str
-    """Until when to wait while the HSM only probably lacks the key."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -101,12 +88,6 @@ class _Ending(Inputs):
 
     may_delete_own: bool = False
     """Whether the plan has said that the new HSM is deleted if AWS replaces the old one. Earlier releases did not."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class _AwaitedSuccessor(Inputs):
-    left_over: str | None = None
-    """The HSM that is deleted afterwards, so that the others must have every key."""
 
 
 class HsmRepairs(Service):
@@ -211,21 +192,7 @@ class HsmRepairs(Service):
 
     def added_to(self, playbook: Playbook) -> Playbook:
         """Return the playbook of clusters with the steps and the check of a repair."""
-        runners = {
-            **playbook.runners,
-            ClusterAction.HOLD_FOR_REPAIR: Runner(
-                self._set_hold, lambda _, __: None, impact=Impact.NONE, needs_lock=False
-            ),
-            ClusterAction.WAIT_KEY_COPY: Runner(self._wait_for_copy, impact=Impact.NONE, needs_lock=False),
-            ClusterAction.WAIT_SUCCESSOR: Runner(self._wait_for_successor, impact=Impact.NONE),
-            ClusterAction.FINISH_REPAIR: Runner(self._finish, impact=Impact.NONE),
-        }
-        for action in (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM):
-            runners[action] = replace(runners[action], run=partial(self._run_or_advise, runners[action].run))
-        deletion = runners[ClusterAction.DELETE_HSM]
-        runners[ClusterAction.DELETE_HSM] = replace(
-            deletion, upgrade=lambda step, plan: _with_proof_first(deletion.upgrade(step, plan))
-        )
+        actions = served_by(self, HoldForRepair, WaitForKeyCopy, WaitForSuccessor, FinishRepair)
 
         def check_result(plan: Plan, results: StepResults) -> None:
             playbook.check_result(plan, results)
@@ -236,7 +203,7 @@ class HsmRepairs(Service):
         readers = {**playbook.readers, SafetyCheck.FAULTY: self._check_before_purchase}
         return replace(
             playbook,
-            runners=runners,
+            actions={**playbook.actions, **actions},
             readers=readers,
             check_result=check_result,
             stop_note=_stop_note,
@@ -275,24 +242,22 @@ class HsmRepairs(Service):
         cluster = situation.cluster
         event = f"{successor.hsm_id} has taken the place of {faulty_id}" if successor else f"{faulty_id} has left"
         last_step = _last_step(situation, hold_terms)
-        wait = Step(
-            action=ClusterAction.WAIT_SUCCESSOR,
-            says=f"wait until AWS has finished with {successor.hsm_id if successor else faulty_id}",
-            effect=Effect.WAIT,
-            permissions=_CHECK_PERMISSIONS,
-        )
         left_over = _left_over(situation, faulty_id)
         if left_over is None or not left_over.is_of_repair:
+            wait = WaitForSuccessor().step(
+                f"wait until AWS has finished with {successor.hsm_id if successor else faulty_id}"
+            )
             return self.use(Hsms).plan_of_steps(f"check {cluster.cluster_id}: {event}", cluster, (wait, last_step))
         own_id = left_over.hsm.hsm_id
-        wait = replace(wait, says=f"wait until {left_over.successor.hsm_id} works and has every key")
+        wait = WaitForSuccessor(left_over=own_id).step(
+            f"wait until {left_over.successor.hsm_id} works and has every key"
+        )
         removal = self.use(Hsms).plan_remove(cluster, [own_id], waivers)
         removal = self.use(RemovalCheck).add_last_copy_check(removal, waivers)
         delete, wait_gone = removal.steps
         keeps_one_hsm = len(existing_hsms(cluster)) == 2
         checks = (check for check in delete.preconditions if not (keeps_one_hsm and check.key == SafetyCheck.SIZE))
         delete = replace(delete, preconditions=tuple(check.postponed("the HSM is not deleted") for check in checks))
-        wait = wait.with_inputs(_AwaitedSuccessor(left_over=own_id))
         steps = (wait, delete.with_inputs(hold_terms), wait_gone, last_step)
         return replace(removal, title=f"{removal.title}: {event}", steps=steps)
 
@@ -317,11 +282,12 @@ class HsmRepairs(Service):
         doubted = self.use(HsmZones).doubts(cluster).reasons
         return [zone for zone in (own_zone, *others) if zone not in doubted] or [own_zone]
 
-    def _run_or_advise(self, run: Run, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Run a creation or deletion. If AWS refuses that of a repair, say which way is left."""
+    @contextmanager
+    def advising(self, step: Step, results: StepResults) -> Iterator[None]:
+        """Surround a creation or deletion. If AWS refuses that of a repair, say which way is left."""
         refusal = _Refusal.of(step.inputs)
         try:
-            return (yield from run(step, results))
+            yield
         except HsmctlError as error:
             cause = error.__cause__ if isinstance(error.__cause__, HsmctlError) else error
             is_unanswered = isinstance(error, FailedUnanswered)
@@ -341,41 +307,6 @@ class HsmRepairs(Service):
             )
             status = Command("status", cluster=cluster.cluster_id)
             raise Conflict(CHANGES_REFUSED, cause.why, f"{wait}; to see what is due: " + status) from error
-
-    def _wait_for_successor(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Wait until no HSM is joining or leaving. Before a deletion, the HSMs that stay must also have every key."""
-        cluster_id = results["cluster_id"]
-        yield from poll_until(
-            lambda: [hsm for hsm in self.account.cluster(cluster_id).hsms if not hsm.state.settled],
-            lambda hsms: not hsms,
-            lambda hsms: ", ".join(f"{hsm.hsm_id} is {hsm.state.upper()}" for hsm in hsms),
-            clock=self.clock,
-            every=self.connection.poll_interval,
-            limit=LONGEST_REPLACEMENT,
-        )
-        left_over_id = _AwaitedSuccessor.of(step.inputs).left_over
-        if left_over_id is None:
-            return {}
-        deadline = self.clock.now() + FIRST_METRICS
-        while True:
-            cluster = yield from outlast_outage(partial(self.account.cluster, cluster_id), self.clock)
-            counts = self.use(SafetyChecks).counts(cluster)
-            if counts.holds or self.clock.now() >= deadline:
-                break
-            yield counts.why
-            self.clock.sleep(max(1.0, self.connection.poll_interval))
-        situation, _ = yield from outlast_outage(partial(self._check_cluster, cluster_id), self.clock)
-        status = Command("status", cluster=cluster_id)
-        for hsm in situation.failed_hsms:
-            if hsm.hsm_id != left_over_id:
-                raise Conflict(f"{left_over_id} is still needed", f"{hsm.hsm_id} has failed", status)
-        spare_ids = {left_over.hsm.hsm_id for left_over in left_over_hsms(situation)}
-        if left_over_id in {hsm.hsm_id for hsm in existing_hsms(situation.cluster)} - spare_ids:
-            raise Conflict(f"{left_over_id} is still needed", "another HSM has left meanwhile", status)
-        for problem in situation.key_problems:
-            if not problem.vanished_in and hsms_that_missed_keys([problem]) != {left_over_id}:
-                raise Conflict(f"{left_over_id} may still be needed", problem.finding.says, status)
-        return {}
 
     def _examine(self, cluster: Cluster, hsm: Hsm) -> RepairGuard:
         """Search for last copies. No listing delays the addition for a failed HSM: applications may be down."""
@@ -409,15 +340,11 @@ class HsmRepairs(Service):
         if latest <= now:
             return
         end = format_deadline(until) if until > now else "the counts are certain"
-        deadline = _CopyDeadline(faulty=faulty.hsm.hsm_id, until=str(until), if_uncertain=str(if_uncertain))
-        yield Step(
-            action=ClusterAction.WAIT_KEY_COPY,
-            says=f"wait until {end}, and end here if AWS has copied the key",
-            effect=Effect.WAIT,
-            usual=(until if until > now else latest) - now,
-            inputs={**deadline.stored(), **hold_terms.stored()},
-            permissions=_CHECK_PERMISSIONS,
+        copy = WaitForKeyCopy(
+            faulty=faulty.hsm.hsm_id, until=str(until), if_uncertain=str(if_uncertain), hold_terms=hold_terms
         )
+        step = copy.step(f"wait until {end}, and end here if AWS has copied the key")
+        yield replace(step, usual=(until if until > now else latest) - now)
 
     def _addition_steps(
         self, faulty: FaultyHsm, zone: str, other_zone: str | None, is_faulty: Precondition, waivers: Waivers
@@ -498,66 +425,157 @@ class HsmRepairs(Service):
         is_faulty = _check_fault(guard)
         return guard.check(inputs, terms) if is_faulty.holds and not guard.faulty.has_failed else is_faulty
 
-    def _set_hold(self, step: Step, results: StepResults) -> Wait[StepResults]:
+
+@dataclass(frozen=True, kw_only=True)
+class HoldForRepair(Action[HsmRepairs]):
+    """Sets a hold, unless the cluster has one."""
+
+    action = ClusterAction.HOLD_FOR_REPAIR
+    impact = Impact.NONE
+    is_repeatable = True
+    needs_lock = False
+
+    reason: str
+    set_at: str
+    set_by: str
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         yield from ()
-        inputs = _NewHold.of(step.inputs)
-        holds = self.use(ClusterHolds)
+        holds = self.service.use(ClusterHolds)
         cluster_id = results["cluster_id"]
         if holds.needs_hold(cluster_id):
-            set_at = datetime.fromisoformat(inputs.set_at)
-            holds.store(Hold(cluster_id=cluster_id, reason=inputs.reason, set_at=set_at, set_by=inputs.set_by))
+            set_at = datetime.fromisoformat(self.set_at)
+            holds.store(Hold(cluster_id=cluster_id, reason=self.reason, set_at=set_at, set_by=self.set_by))
         return {}
 
-    def _wait_for_copy(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        inputs = _CopyDeadline.of(step.inputs)
-        deadline = datetime.fromisoformat(inputs.until)
-        yield "other changes can run meanwhile; after Ctrl-C, repeat the command"
-        while True:
-            pause = max(1.0, _POLLS_BETWEEN_CHECKS * self.connection.poll_interval)
-            self.clock.sleep(max(0.0, min(pause, (deadline - self.clock.now()).total_seconds())))
-            check = partial(self._check_cluster, results["cluster_id"])
-            situation, report = yield from outlast_outage(check, self.clock)
-            hsm = next((hsm for hsm in existing_hsms(situation.cluster) if hsm.hsm_id == inputs.faulty), None)
-            if not _key_trouble(situation, report):
-                outcome = "every HSM has the key now, so none was bought or deleted"
-                return {ENDED_EARLY: outcome, **self._conclude(step, situation, report)}
-            if hsm is None or situation.failed_hsms:
-                return {}
-            is_certain = FaultyHsm(hsm, situation).certainly_lacks_keys
-            deadline = datetime.fromisoformat(inputs.until if is_certain else inputs.if_uncertain)
-            if self.clock.now() >= deadline:
-                return {}
 
-    def _finish(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        situation, report = self._check_cluster(results["cluster_id"])
-        if _key_trouble(situation, report) and not KeptHsm.of(step.inputs).kept:
-            # A check cannot close what a slower one, begun before the deletion, has stored meanwhile.
-            yield "checking the keys again"
-            situation, report = self._check_cluster(results["cluster_id"])
-        return self._conclude(step, situation, report)
+class _CheckingAction(Action[HsmRepairs]):
+    """A step of a repair that runs sync checks."""
+
+    effect = Effect.WAIT
+    permissions = ("cloudhsm:DescribeClusters", "cloudwatch:GetMetricData")
+    impact = Impact.NONE
 
     def _check_cluster(self, cluster_id: str) -> tuple[Situation, CoverageReport]:
         """Run a sync check with the passwords that the repair has."""
-        cluster = self.account.cluster(cluster_id)
-        levels = self.use(RemovalCheck).levels(cluster)
-        report = self.use(SyncChecks).check_cluster(cluster, levels, None, end_of_limit(self.clock))
-        checks = self.use(EvidenceChecks)
+        cluster = self.service.account.cluster(cluster_id)
+        levels = self.service.use(RemovalCheck).levels(cluster)
+        report = self.service.use(SyncChecks).check_cluster(cluster, levels, None, end_of_limit(self.service.clock))
+        checks = self.service.use(EvidenceChecks)
         observations = (*checks.recall(cluster).observations, *filter(None, [report.observation]))
         return checks.situation(cluster, report.evidence, observations), report
 
-    def _conclude(self, step: Step, situation: Situation, report: CoverageReport) -> StepResults:
+    def _conclude(self, hold_terms: HoldTerms, situation: Situation, report: CoverageReport) -> StepResults:
         """Release the repair's hold if no key has a problem, and return what is left to say."""
-        if trouble := _key_trouble(situation, report, KeptHsm.of(step.inputs).kept):
+        if trouble := _key_trouble(situation, report, KeptHsm.of(self.planned.inputs).kept):
             return {_UNRESOLVED: trouble}
         reasons = [*report.evidence.failures.values()]
         reasons += (f"{unlisted.user}: {unlisted.why}" for unlisted in report.evidence.unlisted if unlisted.has_failed)
         results = {"check": str(report.verdict)}
         if reasons:
             results["check"] += f": {reasons[0]}"
-        if situation.hold and situation.hold.identity == HoldTerms.of(step.inputs).own_hold:
-            self.use(ClusterHolds).release(situation.cluster.cluster_id, "the repair has ended")
+        if situation.hold and situation.hold.identity == hold_terms.own_hold:
+            self.service.use(ClusterHolds).release(situation.cluster.cluster_id, "the repair has ended")
             results["hold"] = "released"
         return results
+
+
+@dataclass(frozen=True, kw_only=True)
+class WaitForKeyCopy(_CheckingAction):
+    """Gives AWS time to copy a missing key, and ends the repair if it does."""
+
+    action = ClusterAction.WAIT_KEY_COPY
+    needs_lock = False
+
+    faulty: str
+    until: str
+    if_uncertain: str
+    """Until when to wait while the HSM only probably lacks the key."""
+    hold_terms: HoldTerms
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        deadline = datetime.fromisoformat(self.until)
+        yield "other changes can run meanwhile; after Ctrl-C, repeat the command"
+        while True:
+            pause = max(1.0, _POLLS_BETWEEN_CHECKS * self.service.connection.poll_interval)
+            self.service.clock.sleep(max(0.0, min(pause, (deadline - self.service.clock.now()).total_seconds())))
+            check = partial(self._check_cluster, results["cluster_id"])
+            situation, report = yield from outlast_outage(check, self.service.clock)
+            hsm = next((hsm for hsm in existing_hsms(situation.cluster) if hsm.hsm_id == self.faulty), None)
+            if not _key_trouble(situation, report):
+                outcome = "every HSM has the key now, so none was bought or deleted"
+                return {ENDED_EARLY: outcome, **self._conclude(self.hold_terms, situation, report)}
+            if hsm is None or situation.failed_hsms:
+                return {}
+            is_certain = FaultyHsm(hsm, situation).certainly_lacks_keys
+            deadline = datetime.fromisoformat(self.until if is_certain else self.if_uncertain)
+            if self.service.clock.now() >= deadline:
+                return {}
+
+
+@dataclass(frozen=True, kw_only=True)
+class WaitForSuccessor(_CheckingAction):
+    """Waits until no HSM is joining or leaving. Before a deletion, the HSMs that stay must also have every key."""
+
+    action = ClusterAction.WAIT_SUCCESSOR
+
+    left_over: str | None = None
+    """The HSM that is deleted afterwards, so that the others must have every key."""
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        cluster_id = results["cluster_id"]
+        yield from poll_until(
+            lambda: [hsm for hsm in self.service.account.cluster(cluster_id).hsms if not hsm.state.settled],
+            lambda hsms: not hsms,
+            lambda hsms: ", ".join(f"{hsm.hsm_id} is {hsm.state.upper()}" for hsm in hsms),
+            clock=self.service.clock,
+            every=self.service.connection.poll_interval,
+            limit=LONGEST_REPLACEMENT,
+        )
+        left_over_id = self.left_over
+        if left_over_id is None:
+            return {}
+        deadline = self.service.clock.now() + FIRST_METRICS
+        while True:
+            cluster = yield from outlast_outage(partial(self.service.account.cluster, cluster_id), self.service.clock)
+            counts = self.service.use(SafetyChecks).counts(cluster)
+            if counts.holds or self.service.clock.now() >= deadline:
+                break
+            yield counts.why
+            self.service.clock.sleep(max(1.0, self.service.connection.poll_interval))
+        situation, _ = yield from outlast_outage(partial(self._check_cluster, cluster_id), self.service.clock)
+        status = Command("status", cluster=cluster_id)
+        for hsm in situation.failed_hsms:
+            if hsm.hsm_id != left_over_id:
+                raise Conflict(f"{left_over_id} is still needed", f"{hsm.hsm_id} has failed", status)
+        spare_ids = {left_over.hsm.hsm_id for left_over in left_over_hsms(situation)}
+        if left_over_id in {hsm.hsm_id for hsm in existing_hsms(situation.cluster)} - spare_ids:
+            raise Conflict(f"{left_over_id} is still needed", "another HSM has left meanwhile", status)
+        for problem in situation.key_problems:
+            if not problem.vanished_in and hsms_that_missed_keys([problem]) != {left_over_id}:
+                raise Conflict(f"{left_over_id} may still be needed", problem.finding.says, status)
+        return {}
+
+
+@dataclass(frozen=True, kw_only=True)
+class FinishRepair(_CheckingAction):
+    """Checks the cluster, and releases the repair's hold."""
+
+    action = ClusterAction.FINISH_REPAIR
+
+    hold_terms: HoldTerms
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        situation, report = self._check_cluster(results["cluster_id"])
+        if _key_trouble(situation, report) and not KeptHsm.of(self.planned.inputs).kept:
+            # A check cannot close what a slower one, begun before the deletion, has stored meanwhile.
+            yield "checking the keys again"
+            situation, report = self._check_cluster(results["cluster_id"])
+        return self._conclude(self.hold_terms, situation, report)
 
 
 def check_no_hsm_is_kept(plan: Plan) -> None:
@@ -577,7 +595,7 @@ def _key_trouble(situation: Situation, report: CoverageReport, kept_id: str | No
     return next(iter(sentences), "")
 
 
-def _with_proof_first(deletion: Step) -> Step:
+def with_proof_first(deletion: Step) -> Step:
     """Let a repair learn early that it keeps its HSM, so that only the clients' check can stop it before."""
     if not any(RepairTerms.of(check.inputs).fault for check in deletion.preconditions):
         return deletion
@@ -663,8 +681,7 @@ def _check_fault(guard: RepairGuard) -> Precondition:
 
 
 def _hold_step(hold: Hold) -> Step:
-    inputs = _NewHold(reason=hold.reason, set_at=str(hold.set_at), set_by=hold.set_by)
-    return Step(action=ClusterAction.HOLD_FOR_REPAIR, says="block other deletions", inputs=inputs.stored())
+    return HoldForRepair(reason=hold.reason, set_at=str(hold.set_at), set_by=hold.set_by).step("block other deletions")
 
 
 def _last_step(situation: Situation, hold_terms: HoldTerms) -> Step:
@@ -673,13 +690,7 @@ def _last_step(situation: Situation, hold_terms: HoldTerms) -> Step:
         says += f", and release the hold of {situation.hold.set_by} ({situation.hold.reason})"
     elif hold_terms.own_hold:
         says += ", and allow deletions again"
-    return Step(
-        action=ClusterAction.FINISH_REPAIR,
-        says=says,
-        effect=Effect.WAIT,
-        inputs=hold_terms.stored(),
-        permissions=_CHECK_PERMISSIONS,
-    )
+    return FinishRepair(hold_terms=hold_terms).step(says)
 
 
 def _stop_note(operation: Operation) -> str:
