@@ -57,7 +57,7 @@ def test_a_job_is_done_in_one_place(pattern: str, place: str) -> None:
     assert files == [f"hsmctl/{place}"]
 
 
-INPUT_PARSERS = r"[A-Z_]\w+\.(of|at|all_of)|\w+_of_inputs|removal_of|.*\.(replica|open_token)"
+INPUT_PARSERS = r"(cls|[A-Z_]\w+)\.(of|at|all_of)|\w+_of_inputs|removal_of|.*\.(replica|open_token)"
 RAW_INPUT_READERS = {
     "_names_key_with_problem": "searches all texts of any step",
     "_named_by": "searches all texts of any step",
