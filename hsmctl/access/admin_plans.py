@@ -1,4 +1,4 @@
-"""The base class of the services that change users, quorum values and mutual TLS.
+"""The base classes of the services and steps that change users, quorum values and mutual TLS.
 
 An admin makes these changes with cloudhsm-cli on a client host. A subclass builds the steps of its change, and `_plan`
 turns them into a `Plan` with the preconditions that all such changes share, such as that the host is connected to every
@@ -7,30 +7,40 @@ HSM.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, ClassVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, ClassVar, TypeVar
+
+from typing_extensions import override
 
 from hsmctl.access.typed_commands import typed_commands
 from hsmctl.aws.cluster import Cluster
+from hsmctl.change.action import Action
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Step
-from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions
+from hsmctl.change.rules.step_secret import StepSecret
+from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, admin_uses, host_uses
 from hsmctl.cluster.rules.revocations import older_backup_warnings
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.quorum import spare_warnings
-from hsmctl.host.rules.user import Role
+from hsmctl.host.rules.user import HsmUser, Role
 from hsmctl.host.session_check import change_obstacles
 from hsmctl.key.admin_login.admins import Admins
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
 
+ServiceT = TypeVar("ServiceT", bound=Service)
+
 
 class AdminPlans(Service):
-    """Builds plans with the common preconditions, and opens cloudhsm-cli for their steps."""
+    """Builds plans with the common preconditions."""
 
     noun: ClassVar[str]
-    """The command group, such as `user`; a stored plan names it so that its runners can be found."""
+    """The command group, such as `user`; a stored plan names it so that its playbook can be found."""
 
     @property
     def _preconditions(self) -> ChangePreconditions:
@@ -79,7 +89,33 @@ class AdminPlans(Service):
             warnings=(*warnings, *older_backup_warnings(steps)),
         )
 
-    def _open_console(self, step: Step) -> AbstractContextManager[CliConsole]:
-        """Open cloudhsm-cli on the client host of a step."""
-        access = AdminAccess.of(step.inputs)
-        return self.connection.console.open(access.cluster_id, access.host)
+
+@dataclass(frozen=True, kw_only=True)
+class HostStep(Action[ServiceT]):
+    """A step that runs cloudhsm-cli on a client host."""
+
+    access: AdminAccess
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return host_uses(self.planned, results)
+
+    def _open_console(self) -> AbstractContextManager[CliConsole]:
+        return self.service.connection.console.open(self.access.cluster_id, self.access.host)
+
+    def _read_user(self, name: str) -> HsmUser | None:
+        """Return the user as it is now; None if it does not exist."""
+        with self._open_console() as console:
+            return next((user for user in console.users() if user.name == name), None)
+
+
+class AdminStep(HostStep[ServiceT]):
+    """A step for which the admin logs in there."""
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return admin_uses(self.planned, results)
+
+    @override
+    def secrets(self, operation: Operation) -> Iterable[StepSecret]:
+        return self.service.use(Admins).login_secrets(self.access)

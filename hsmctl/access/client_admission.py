@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from typing_extensions import override
+
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_checks import ClientChecks
 from hsmctl.access.client_setup import ClientSetups
@@ -24,9 +26,9 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.settings.hints import config_unset
 from hsmctl.base.text_format import list_names
 from hsmctl.base.time_limit import end_of_limit, seconds_left
-from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.action import Action, served_by
+from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.impact import Impact
-from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
@@ -59,29 +61,14 @@ _MAX_REPORTED_OBSTACLES = 3
 """The maximum number of network problems that are reported for one host."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class AdmissionInputs(Inputs):
-    """The step inputs: a cluster's id, a client host, and the peers to allow or revoke."""
-
-    cluster: str
-    host: str
-    peers: tuple[str, ...] = ()
-
-
 class ClientAdmissions(Service):
     """Plans and runs `client add` and `client remove`."""
 
     def playbook(self) -> Playbook:
-        """Return the playbook that runs the steps of all client plans. The steps of admission can be repeated."""
+        """Return the playbook that runs the steps of all client plans."""
         setup_playbook = self.use(ClientSteps).playbook()
-        own_runners: dict[str, Runner] = {
-            AccessAction.ADMIT_HOST: Runner(self._admit, lambda _, __: None, impact=Impact.NONE),
-            AccessAction.REVOKE_HOST: Runner(
-                self._revoke, lambda _, __: None, impact=Impact.REMOVES_ACCESS, checks=self._check_removal_again
-            ),
-            AccessAction.CONNECT_HOST: Runner(self._connect, uses=_host_uses, impact=Impact.NONE),
-        }
-        return replace(setup_playbook, runners={**setup_playbook.runners, **own_runners})
+        own_actions = served_by(self, AdmitHost, RevokeHost, ConnectHost)
+        return replace(setup_playbook, actions={**setup_playbook.actions, **own_actions})
 
     def plan_add(
         self, cluster: Cluster, host: str, peers: Sequence[str] = (), ca: str = "", pair: CertificatePaths | None = None
@@ -109,12 +96,10 @@ class ClientAdmissions(Service):
             new_peers: tuple[str, ...] | None = self.use(AwsClusterGroups).peers_without_rule(cluster, peers)
         else:
             new_peers = self.use(Admissions).missing_peers(cluster, host)
-        inputs = AdmissionInputs(cluster=cluster_id, host=host, peers=new_peers or ())
         steps = list(setup.steps)
         if new_peers:
             says = f"allow {', '.join(new_peers)} in the cluster's security group, {cluster.security_group}"
-            permissions = ("ec2:AuthorizeSecurityGroupIngress",)
-            steps.insert(0, _step(AccessAction.ADMIT_HOST, says, inputs, permissions))
+            steps.insert(0, AdmitHost(cluster=cluster_id, host=host, peers=new_peers).step(says))
         warnings = tuple(self._addition_warnings(cluster, host, new_peers))
         if cluster.state is ClusterState.UNINITIALIZED:
             untested = f"the connection is not tested, because {cluster_id} is not initialized yet"
@@ -124,8 +109,8 @@ class ClientAdmissions(Service):
                 )
             warnings += (untested,)
         else:
-            test = _step(AccessAction.CONNECT_HOST, f"test that {host} connects to every HSM", inputs, ())
-            steps.append(replace(test, effect=Effect.WAIT))
+            test = ConnectHost(cluster=cluster_id, host=host, peers=new_peers or ())
+            steps.append(test.step(f"test that {host} connects to every HSM"))
         title = f"add client {host} to {cluster_id}"
         settings = self._host_settings(cluster, host)
         return replace(setup, title=title, steps=tuple(steps), warnings=warnings, settings=settings)
@@ -136,7 +121,7 @@ class ClientAdmissions(Service):
         Raises:
             Conflict: there is no such rule.
         """
-        revocable, kept_rules = self._split_revocable_rules(cluster, host)
+        revocable, kept_rules = self.split_revocable_rules(cluster, host)
         kept_reasons = kept_rules.values()
         if not revocable:
             fix: str = Command("net exposure", cluster=cluster.cluster_id)
@@ -144,13 +129,13 @@ class ClientAdmissions(Service):
                 fix += f"; only to cut off all of {shared_rules[0].peer}: " + revoke_command(cluster, shared_rules[0])
             why = "; ".join(kept_reasons) or f"no rule in {cluster.security_group} is known to be for it"
             raise Conflict(f"no rule to take back for {host}", why, fix)
-        inputs = AdmissionInputs(cluster=cluster.cluster_id, host=host, peers=tuple(rule.peer for rule in revocable))
-        says = f"take back the rule for {', '.join(inputs.peers)} in {cluster.security_group}"
-        step = _step(AccessAction.REVOKE_HOST, says, inputs, ("ec2:RevokeSecurityGroupIngress",))
+        peers = tuple(rule.peer for rule in revocable)
+        says = f"take back the rule for {', '.join(peers)} in {cluster.security_group}"
+        step = RevokeHost(cluster=cluster.cluster_id, host=host, peers=peers).step(says)
         warnings = [f"{host} can still connect: {reason}" for reason in kept_reasons]
         if not kept_reasons:
             warnings.append(f"applications on {host} can no longer connect to the HSMs")
-        ranges = [peer for peer in inputs.peers if "/" in peer and not is_single_address(peer)]
+        ranges = [peer for peer in peers if "/" in peer and not is_single_address(peer)]
         warnings += [f"the rule admits every other address in {peer} too" for peer in ranges]
         warnings.append(
             f"the files on {host} stay, with the HSMs' addresses; to remove it from the context: "
@@ -161,14 +146,7 @@ class ClientAdmissions(Service):
         plan = self.connection.plan("client", title, None, (step,), subject=f"client-{host}", warnings=tuple(warnings))
         return replace(plan, checked_actions=(step.action,))
 
-    def _check_removal_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
-        """Refuse if no rule can be taken back any more, unless an earlier attempt may have done that."""
-        if operation.changed:
-            return ()
-        inputs = AdmissionInputs.of(steps[0].inputs)
-        return self.plan_remove(self.account.cluster(inputs.cluster), inputs.host).checks
-
-    def _split_revocable_rules(self, cluster: Cluster, host: str) -> tuple[list[InboundRule], dict[InboundRule, str]]:
+    def split_revocable_rules(self, cluster: Cluster, host: str) -> tuple[list[InboundRule], dict[InboundRule, str]]:
         """Return the host's rules that can be taken back, and why each of its other rules stays.
 
         A rule can go if hsmctl added it, it is not the one for the cluster's own group, and no other machine may
@@ -234,7 +212,7 @@ class ClientAdmissions(Service):
         will_be_admitted = bool(new_peers) and (
             not origins or any(is_admitted(origin, new_peers or ()) for origin in origins)
         )
-        obstacles, unread = self._network_obstacles(cluster, host)
+        obstacles, unread = self.network_obstacles(cluster, host)
         # The missing rule in the cluster's security group is no obstacle if this plan adds it.
         if will_be_admitted:
             obstacles = [finding for finding in obstacles if finding.code is not FindingCode.SG_INGRESS_NO_MATCH]
@@ -252,7 +230,7 @@ class ClientAdmissions(Service):
             about=f"{host} as a host of the cluster", values={"clients": host}, section=section, add=True
         )
 
-    def _network_obstacles(self, cluster: Cluster, host: str) -> tuple[list[NetFinding], str]:
+    def network_obstacles(self, cluster: Cluster, host: str) -> tuple[list[NetFinding], str]:
         """Return the findings of `net explain` that block the host, and why the analysis is incomplete.
 
         The reason names the first data that could not be read (`holes`); it is empty if everything could be read. A
@@ -273,45 +251,91 @@ class ClientAdmissions(Service):
         unread_reason = next((f"{hole.action}: {hole.why}" for hole in collection.holes), "")
         return list(by_fix.values()), unread_reason
 
-    def _admit(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        inputs = AdmissionInputs.of(step.inputs)
+
+@dataclass(frozen=True, kw_only=True)
+class _AdmissionStep(Action[ClientAdmissions]):
+    """A step about a cluster, a client host, and the peers to allow or revoke."""
+
+    cluster: str
+    host: str
+    peers: tuple[str, ...] = ()
+
+
+class AdmitHost(_AdmissionStep):
+    """Allows the peers in the cluster's security group."""
+
+    action = AccessAction.ADMIT_HOST
+    permissions = ("ec2:AuthorizeSecurityGroupIngress",)
+    impact = Impact.NONE
+    is_repeatable = True
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         yield "calling AuthorizeSecurityGroupIngress"
-        self.use(AwsClusterGroups).admit(self.account.cluster(inputs.cluster), inputs.peers, inputs.host)
-        return {"allowed": ", ".join(inputs.peers)}
+        self.service.use(AwsClusterGroups).admit(self.service.account.cluster(self.cluster), self.peers, self.host)
+        return {"allowed": ", ".join(self.peers)}
 
-    def _revoke(self, step: Step, _: StepResults) -> Wait[StepResults]:
+
+class RevokeHost(_AdmissionStep):
+    """Takes back the rules for the peers."""
+
+    action = AccessAction.REVOKE_HOST
+    permissions = ("ec2:RevokeSecurityGroupIngress",)
+    impact = Impact.REMOVES_ACCESS
+    is_repeatable = True
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Refuse if no rule can be taken back any more, unless an earlier attempt may have done that."""
+        if operation.changed:
+            return ()
+        return self.service.plan_remove(self.service.account.cluster(self.cluster), self.host).checks
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Take back those of the planned rules that are still there, and that no other client needs by now."""
-        inputs = AdmissionInputs.of(step.inputs)
-        cluster = self.account.cluster(inputs.cluster)
+        cluster = self.service.account.cluster(self.cluster)
         yield "calling RevokeSecurityGroupIngress"
-        revocable, kept_rules = self._split_revocable_rules(cluster, inputs.host)
+        revocable, kept_rules = self.service.split_revocable_rules(cluster, self.host)
         for rule in revocable:
-            if rule.peer in inputs.peers:
-                self.use(AwsClusterGroups).revoke(cluster, rule)
-        self.use(HostProblems).store(inputs.cluster, [retired_host(inputs.host)])
-        return {"cluster_id": inputs.cluster, "kept": "; ".join(kept_rules.values())}
+            if rule.peer in self.peers:
+                self.service.use(AwsClusterGroups).revoke(cluster, rule)
+        self.service.use(HostProblems).store(self.cluster, [retired_host(self.host)])
+        return {"cluster_id": self.cluster, "kept": "; ".join(kept_rules.values())}
 
-    def _connect(self, step: Step, _: StepResults) -> Wait[StepResults]:
+
+class ConnectHost(_AdmissionStep):
+    """Tests that the host connects to every HSM."""
+
+    action = AccessAction.CONNECT_HOST
+    effect = Effect.WAIT
+    impact = Impact.NONE
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return Uses(clients=(self.host,))
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Test the connection. Its failure ends the operation, because running the command again does what is left.
 
         Raises:
             OperationFailed: the host does not connect to every ACTIVE HSM.
         """
-        inputs = AdmissionInputs.of(step.inputs)
-        host = inputs.host
-        cluster = self.account.cluster(inputs.cluster)
+        host = self.host
+        cluster = self.service.account.cluster(self.cluster)
         yield f"connecting from {host}"
         connects, says, fix = self._test_connection(cluster, host)
         if connects:
-            return {"cluster_id": inputs.cluster, "client": host, "connection": says}
-        obstacles, _unread = self._network_obstacles(cluster, host)
+            return {"cluster_id": self.cluster, "client": host, "connection": says}
+        obstacles, _unread = self.service.network_obstacles(cluster, host)
         if obstacles:
             says = "; ".join(map(_finding_text, obstacles[:_MAX_REPORTED_OBSTACLES]))
-            details = Command("net explain", cluster=inputs.cluster, options={"--client": host})
+            details = Command("net explain", cluster=self.cluster, options={"--client": host})
             fix = (
                 obstacles[0].fix
                 + "; then run again: "
-                + Command("client add", host, cluster=inputs.cluster, repeats=True)
+                + Command("client add", host, cluster=self.cluster, repeats=True)
                 + ". For the whole path: "
                 + details
             )
@@ -323,14 +347,14 @@ class ClientAdmissions(Service):
         The connection test of `client check` decides. A host without cloudhsm-cli has no such finding; there it is
         enough that every HSM answers a probe with TLS.
         """
-        ((_, outcome),) = self.use(ClientChecks).check(cluster, [host], seconds=seconds_left(), connect=True)
+        ((_, outcome),) = self.service.use(ClientChecks).check(cluster, [host], seconds=seconds_left(), connect=True)
         if not isinstance(outcome, Ok):
             return False, str(outcome.error), outcome.error.hint
         for finding in outcome.value:
             if finding.what == ClientAspect.CONNECTION:
                 return finding.level is FindingLevel.OK, finding.says, finding.fix
-        deadline = end_of_limit(self.clock)
-        probes = self.use(HostProbes).probe(cluster, [host], deadline=deadline)
+        deadline = end_of_limit(self.service.clock)
+        probes = self.service.use(HostProbes).probe(cluster, [host], deadline=deadline)
         answers = [isinstance(probe, Ok) and probe.value.answer is ProbeAnswer.OPEN_TLS_SERVER for _, probe in probes]
         says = f"{sum(answers)} of {len(answers)} HSMs answer with TLS; more cannot be tested without cloudhsm-cli"
         return (
@@ -353,11 +377,3 @@ def _reason_to_keep(rule: InboundRule, cluster: Cluster, dependent_hosts: Sequen
 
 def _finding_text(finding: NetFinding) -> str:
     return f"{finding.sentence.removesuffix('.')} ({finding.code})"
-
-
-def _step(action: str, says: str, inputs: Inputs, permissions: tuple[str, ...]) -> Step:
-    return Step(action=action, says=says, inputs=inputs.stored(), permissions=permissions)
-
-
-def _host_uses(step: Step, _: StepResults) -> Uses:
-    return Uses(clients=(AdmissionInputs.of(step.inputs).host,))

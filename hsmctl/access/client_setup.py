@@ -23,8 +23,8 @@ from hsmctl.access.client_checks import (
 )
 from hsmctl.access.client_steps import (
     CertificatePaths,
-    EntryInputs,
-    FileInputs,
+    EditAddresses,
+    InstallCa,
     absolute_ca_steps,
     address_step,
     ca_files_of,
@@ -303,7 +303,7 @@ class ClientSetups(Service):
             if step.action != AccessAction.INSTALL_CA:
                 kept_steps.append(step)
                 continue
-            file = replace(FileInputs.of(step.inputs), ca_of=cluster_id, switches="yes" if switches else None)
+            file = replace(InstallCa.of(step.inputs), ca_of=cluster_id, switches="yes" if switches else None)
             if own_paths and file.path in state.ca_files.keys() - own_paths:
                 continue
             self.use(CaFiles).check_replaceable(state, cluster_id, file.path, file.pem or "", switches=switches)
@@ -426,7 +426,7 @@ class ClientSetups(Service):
         if sets_addresses and any(entry.tunnel for entry in entries):
             warnings.insert(0, f"{state.host} uses a tunnel now; afterwards it must reach the HSMs directly")
         served_ids = [other.cluster_id for other in self.use(ClientChecks).other_served_clusters(cluster, state)]
-        edits = [EntryInputs.of(step.inputs) for step in steps if step.action == AccessAction.EDIT_ADDRESSES]
+        edits = [EditAddresses.of(step.inputs) for step in steps if step.action == AccessAction.EDIT_ADDRESSES]
         served_ids += sorted({edit.replaces for edit in edits if edit.replaces} - {*served_ids})
         if sets_addresses:
             served_ids += sorted(self._owners_of_written_entries(cluster, state) - {cluster.cluster_id, *served_ids})

@@ -1,7 +1,7 @@
 """Builds and runs the plan steps that change the CloudHSM client on a host.
 
 The functions return steps, which are only data, for the plans in `client_setup.py` and `client_updates.py`;
-`ClientSteps` performs them. Where a component's configure tool cannot make a change, hsmctl edits the file itself.
+the classes perform them. Where a component's configure tool cannot make a change, hsmctl edits the file itself.
 
 A configure tool that gets addresses rewrites the whole list of servers. So the client certificate is set by a second
 run after it (user guide, configure-sdk-5; AWS does not document the order).
@@ -15,18 +15,20 @@ from dataclasses import dataclass, replace
 from itertools import chain, pairwise
 from pathlib import PurePosixPath
 
+from typing_extensions import override
+
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.ca_files import CaFiles
 from hsmctl.access.client_checks import FIXED_BY_ADDRESSES, ClientChecks, cluster_entries, configured_addresses
-from hsmctl.access.key_packages import KeyPackages
+from hsmctl.access.key_packages import InstallPackages, KeyPackages
 from hsmctl.access.mtls_guard import MtlsGuard
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Partial, UsageError
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names
-from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.playbook import checked_by_step
+from hsmctl.change.action import Action, served_by
+from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
@@ -67,56 +69,6 @@ class CertificatePaths:
 
 
 @dataclass(frozen=True, kw_only=True)
-class ConfigureInputs(Inputs):
-    """Holds the inputs for one run of a component's configure tool."""
-
-    host: str
-    component: str
-    options: tuple[str, ...]
-
-
-@dataclass(frozen=True, kw_only=True)
-class FileInputs(Inputs):
-    """Names the file on a client host that a step works on."""
-
-    host: str
-    path: str
-    pem: str | None = None
-    """The certificate to write into it."""
-    ca: str | None = None
-    """The file of that certificate on this machine, which earlier versions stored instead."""
-    ca_of: str | None = None
-    """The id of the certificate's cluster; None if the step is part of one that has checked who uses the file."""
-    switches: str | None = None
-    """Set if the plan also gives the host that cluster's addresses."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class EntryInputs(Inputs):
-    """The inputs for editing one cluster's addresses directly in a configuration file."""
-
-    host: str
-    path: str
-    cluster: str
-    addresses: tuple[str, ...]
-    replaces: str | None = None
-    """The id of the cluster whose entry it takes over."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class CheckInputs(Inputs):
-    """States what the components of a client host must have; what is empty is not checked."""
-
-    host: str
-    addresses: tuple[str, ...]
-    certificate: str
-    hsms: int | None = None
-    """How many of the addresses each component needs, if an HSM has an IPv4 and an IPv6 one among them."""
-    cluster: str | None = None
-    """The cluster whose entry is checked in a configuration with several."""
-
-
-@dataclass(frozen=True, kw_only=True)
 class NamedInputs(Inputs):
     """The host and file names that a client step of any kind may have among its inputs."""
 
@@ -142,8 +94,8 @@ def address_step(host: str, component: Component, cluster_id: str, addresses: Se
     if len(cluster_entries(component)) <= 1:
         return set_addresses_step(host, component.name, addresses)
     path = _path_for_plan(host, component.path)
-    inputs = EntryInputs(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses))
-    return _step(AccessAction.EDIT_ADDRESSES, f"write {' '.join(addresses)} for {cluster_id} into {path}", inputs)
+    edit = EditAddresses(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses))
+    return edit.step(f"write {' '.join(addresses)} for {cluster_id} into {path}")
 
 
 def switch_step(host: str, component: Component, old_id: str, cluster_id: str, addresses: Sequence[str]) -> Step:
@@ -152,9 +104,8 @@ def switch_step(host: str, component: Component, old_id: str, cluster_id: str, a
     The configure tool's `-a` may keep the old id (UNCONFIRMED), and its `--cluster-id` needs AWS's API on the host.
     """
     path = _path_for_plan(host, component.path)
-    inputs = EntryInputs(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses), replaces=old_id)
-    says = f"replace {old_id} with {cluster_id} and {' '.join(addresses)} in {path}"
-    return _step(AccessAction.EDIT_ADDRESSES, says, inputs)
+    edit = EditAddresses(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses), replaces=old_id)
+    return edit.step(f"replace {old_id} with {cluster_id} and {' '.join(addresses)} in {path}")
 
 
 def certificate_steps(host: str, component: str, pair: CertificatePaths | None) -> tuple[Step, ...]:
@@ -174,9 +125,7 @@ def install_ca_step(state: ClientState, path: str, ca: str) -> Step:
         hint = "move the key away, or name another CA file there: configure-cli --hsm-ca-cert FILE"
         raise Conflict(f"{state.host}: {path}", "it holds a private or secret key", hint)
     path = _path_for_plan(state.host, path)
-    return _step(
-        AccessAction.INSTALL_CA, f"write the cluster's CA to {path}", FileInputs(host=state.host, path=path, pem=ca)
-    )
+    return InstallCa(host=state.host, path=path, pem=ca).step(f"write the cluster's CA to {path}")
 
 
 def absolute_ca_steps(state: ClientState, findings: Sequence[ClientFinding], ca: str, cluster_id: str) -> list[Step]:
@@ -217,8 +166,8 @@ def final_check_step(
     )
     hsm_count = min(map(len, addresses_by_component.values()), default=None)
     certificate = pair.certificate if pair else ""
-    inputs = CheckInputs(host=host, addresses=addresses, certificate=certificate, hsms=hsm_count, cluster=cluster_id)
-    return _step(AccessAction.CHECK_CLIENT, f"check the configuration of {host}", inputs, Effect.WAIT)
+    check = CheckClient(host=host, addresses=addresses, certificate=certificate, hsms=hsm_count, cluster=cluster_id)
+    return check.step(f"check the configuration of {host}")
 
 
 def fix_steps(
@@ -284,16 +233,12 @@ def _path_for_plan(host: str, path: str) -> str:
 
 def _configure_tool_step(host: str, component: str, *options: str) -> Step:
     says = f"configure-{component} {' '.join(options)}"
-    return _step(AccessAction.CONFIGURE_CLIENT, says, ConfigureInputs(host=host, component=component, options=options))
+    return RunConfigureTool(host=host, component=component, options=options).step(says)
 
 
 def _restrict_mode_step(host: str, path: str) -> Step:
     path = _path_for_plan(host, path)
-    return _step(AccessAction.CLOSE_FILE, f"make {path} writable by its owner only", FileInputs(host=host, path=path))
-
-
-def _step(action: str, says: str, inputs: Inputs, effect: Effect = Effect.CHANGE) -> Step:
-    return Step(action=action, says=says, effect=effect, inputs=inputs.stored())
+    return CloseFile(host=host, path=path).step(f"make {path} writable by its owner only")
 
 
 def writes_addresses(step: Step) -> bool:
@@ -308,12 +253,6 @@ class ClientCluster(Inputs):
     cluster: str | None = None
     follows: str | None = None
     """The cluster whose present addresses the step uses instead of the planned ones."""
-
-
-def _with_cluster(step: Step, plan: Plan) -> Step:
-    checks = (other for other in plan.steps if other.action == AccessAction.CHECK_CLIENT)
-    cluster_id = next((ClientCluster.of(check.inputs).cluster for check in checks), None)
-    return step.with_inputs(ClientCluster(follows=cluster_id or ""))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -344,65 +283,75 @@ class ClientSteps(Service):
     """Runs the steps of client plans on their hosts."""
 
     def playbook(self) -> Playbook:
-        """Return the playbook that runs the steps of client plans.
-
-        The second function of a `Runner` tells a resumed operation whether the step has happened. Here it always
-        returns None, for "run it again", because every change can be repeated.
-        """
-        return Playbook(
-            {
-                AccessAction.CONFIGURE_CLIENT: Runner(
-                    self._configure,
-                    lambda _, __: None,
-                    uses=client_uses,
-                    impact=Impact.REPLACES,
-                    upgrade=_with_cluster,
-                    checks=self._check_hosts_again,
-                ),
-                AccessAction.EDIT_ADDRESSES: Runner(
-                    self._edit_addresses,
-                    lambda _, __: None,
-                    uses=client_uses,
-                    impact=Impact.REPLACES,
-                    upgrade=_with_cluster,
-                    checks=self._check_hosts_again,
-                ),
-                AccessAction.INSTALL_CA: Runner(
-                    self._install_ca,
-                    lambda _, __: None,
-                    uses=client_uses,
-                    impact=Impact.REPLACES,
-                    checks=checked_by_step,
-                ),
-                AccessAction.CLOSE_FILE: Runner(
-                    self._restrict_file_mode, lambda _, __: None, uses=client_uses, impact=Impact.NONE
-                ),
-                AccessAction.CHECK_CLIENT: Runner(
-                    self._check, uses=client_uses, impact=Impact.NONE, upgrade=_with_cluster
-                ),
-                **self.use(KeyPackages).runners,
-            },
-            check_result=_check_no_host_left_out,
-        )
+        """Return the playbook that runs the steps of client plans."""
+        actions = {
+            **served_by(self, RunConfigureTool, EditAddresses, InstallCa, CloseFile, CheckClient),
+            **served_by(self.use(KeyPackages), InstallPackages),
+        }
+        return Playbook(actions=actions, check_result=_check_no_host_left_out)
 
     def run(self, *steps: Step) -> None:
         """Run steps that configure a host, as part of a larger step."""
-        runners = self.playbook().runners
+        playbook = self.playbook()
         for step in steps:
-            list(runners[step.action].run(step, {}))
+            list(playbook.action(step).run({}))
 
-    def _check_hosts_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+
+@dataclass(frozen=True, kw_only=True)
+class _ClientStep(Action[ClientSteps]):
+    """A step on a client host; each can be repeated."""
+
+    is_repeatable = True
+
+    host: str
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return client_uses(self.planned, results)
+
+
+class _AddressStep(_ClientStep):
+    """A step that follows the present addresses of the cluster which the plan's check names."""
+
+    @classmethod
+    @override
+    def upgrade(cls, step: Step, plan: Plan, service: ClientSteps) -> Step:
+        checks = (other for other in plan.steps if other.action == AccessAction.CHECK_CLIENT)
+        cluster_id = next((ClientCluster.of(check.inputs).cluster for check in checks), None)
+        return step.with_inputs(ClientCluster(follows=cluster_id or ""))
+
+    def _present_addresses(self, planned: Sequence[str]) -> Sequence[str]:
+        """Return the addresses that the HSMs have now, in the IP version of the planned ones."""
+        cluster_id = ClientCluster.of(self.planned.inputs).follows
+        if not cluster_id:
+            return planned
+        addresses = expected_addresses(self.service.account.cluster(cluster_id).hsms, planned)
+        if not addresses:
+            why = "there is no address to write"
+            raise Conflict(f"{cluster_id} has no HSM any more", why, Command("hsm add", cluster=cluster_id))
+        return addresses
+
+
+class _ConfigurationChange(_AddressStep):
+    """A step that rewrites the configuration of a component."""
+
+    impact = Impact.REPLACES
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
         """Check that the HSMs accept each new certificate, and that no host has gone to another cluster meanwhile."""
-        cluster_id = ClientCluster.of(steps[0].inputs).follows
+        cluster_id = ClientCluster.of(self.planned.inputs).follows
         if not cluster_id:
             return
-        cluster = self.account.cluster(cluster_id)
+        cluster = self.service.account.cluster(cluster_id)
         actions = (AccessAction.CONFIGURE_CLIENT, AccessAction.EDIT_ADDRESSES)
         runs = [NamedInputs.of(record.step.inputs) for record in operation.left if record.step.action in actions]
         for host in dict.fromkeys(run.host for run in runs):
             host_runs = [run for run in runs if run.host == host]
-            state = self.connection.clients.inspect(host)
-            served_ids = {other.cluster_id for other in self.use(ClientChecks).other_served_clusters(cluster, state)}
+            state = self.service.connection.clients.inspect(host)
+            served_ids = {
+                other.cluster_id for other in self.service.use(ClientChecks).other_served_clusters(cluster, state)
+            }
             known_ids = host_runs[0].taken_from
             if known_ids is not None and not served_ids.issubset(known_ids):
                 why = "that is new since the plan was made, and its applications would lose that cluster"
@@ -410,72 +359,116 @@ class ClientSteps(Service):
             options = dict(pair for run in host_runs for pair in pairwise(run.options))
             certificate = options.get("--client-cert-hsm-tls-file", "")
             if certificate or served_ids:
-                yield from self.use(MtlsGuard).check_host(cluster, state, certificate)
+                yield from self.service.use(MtlsGuard).check_host(cluster, state, certificate)
 
-    def _present_addresses(self, step: Step, planned: Sequence[str]) -> Sequence[str]:
-        """Return the addresses that the HSMs have now, in the IP version of the planned ones."""
-        cluster_id = ClientCluster.of(step.inputs).follows
-        if not cluster_id:
-            return planned
-        addresses = expected_addresses(self.account.cluster(cluster_id).hsms, planned)
-        if not addresses:
-            why = "there is no address to write"
-            raise Conflict(f"{cluster_id} has no HSM any more", why, Command("hsm add", cluster=cluster_id))
-        return addresses
 
-    def _catch_up(self, step: Step) -> CheckInputs:
-        """Return what a host must have now. If the HSMs have changed since the plan, write their addresses again."""
-        planned = CheckInputs.of(step.inputs)
-        if not planned.addresses or not planned.cluster:
-            return planned
-        present = self._present_addresses(step, planned.addresses)
-        if {*present} <= {*planned.addresses} and len(present) >= (planned.hsms or 0):
-            return planned
-        written: list[Sequence[str]] = []
-        for component in self.connection.clients.inspect(planned.host).components:
-            for entry in cluster_entries(component, planned.cluster) if component.own_tool else ():
-                written.append(self._present_addresses(step, entry.addresses))
-                if {*entry.addresses} == {*written[-1]}:
-                    continue
-                self.run(address_step(planned.host, component, planned.cluster, written[-1]))
-                if entry.client_certificate and len(cluster_entries(component)) == 1:
-                    pair = CertificatePaths(entry.client_certificate, entry.client_key)
-                    self.run(*certificate_steps(planned.host, component.name, pair))
-        return replace(planned, addresses=tuple(chain(*written)), hsms=min(map(len, written), default=None))
+@dataclass(frozen=True, kw_only=True)
+class RunConfigureTool(_ConfigurationChange):
+    """Runs a component's configure tool once."""
 
-    def _configure(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        run = ConfigureInputs.of(step.inputs)
-        yield f"running configure-{run.component} on {run.host}"
-        options = list(run.options)
-        if writes_addresses(step):
-            options[1:] = self._present_addresses(step, options[1:])
-        self.connection.clients.configure(run.host, run.component, options)
+    action = AccessAction.CONFIGURE_CLIENT
+
+    component: str
+    options: tuple[str, ...]
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield f"running configure-{self.component} on {self.host}"
+        options = list(self.options)
+        if writes_addresses(self.planned):
+            options[1:] = self._present_addresses(options[1:])
+        self.service.connection.clients.configure(self.host, self.component, options)
         return {}
 
-    def _edit_addresses(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        edit = EntryInputs.of(step.inputs)
-        yield f"writing {edit.path} on {edit.host}"
-        addresses = self._present_addresses(step, edit.addresses)
-        self.connection.clients.edit_addresses(edit.host, edit.path, edit.cluster, addresses, edit.replaces)
+
+@dataclass(frozen=True, kw_only=True)
+class EditAddresses(_ConfigurationChange):
+    """Edits one cluster's addresses directly in a configuration file."""
+
+    action = AccessAction.EDIT_ADDRESSES
+
+    path: str
+    cluster: str
+    addresses: tuple[str, ...]
+    replaces: str | None = None
+    """The id of the cluster whose entry it takes over."""
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield f"writing {self.path} on {self.host}"
+        addresses = self._present_addresses(self.addresses)
+        self.service.connection.clients.edit_addresses(self.host, self.path, self.cluster, addresses, self.replaces)
         return {}
 
-    def _restrict_file_mode(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        file = FileInputs.of(step.inputs)
-        yield f"changing the mode of {file.path} on {file.host}"
-        self.connection.clients.restrict_write_access(file.host, file.path)
+
+@dataclass(frozen=True, kw_only=True)
+class InstallCa(_ClientStep):
+    """Writes the customer CA's certificate to a file on the host."""
+
+    action = AccessAction.INSTALL_CA
+    impact = Impact.REPLACES
+
+    path: str
+    pem: str | None = None
+    """The certificate to write into it."""
+    ca: str | None = None
+    """The file of that certificate on this machine, which earlier versions stored instead."""
+    ca_of: str | None = None
+    """The id of the certificate's cluster; None if the step is part of one that has checked who uses the file."""
+    switches: str | None = None
+    """Set if the plan also gives the host that cluster's addresses."""
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Leave it to `run`, which reads who uses the file right before it writes."""
+        return ()
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield f"writing {self.path} on {self.host}"
+        pem = self.pem or self.service.use(ClientChecks).customer_cas(results.get("cluster_id")).read_local_ca(
+            self.ca or ""
+        )
+        if self.ca_of:
+            state = self.service.connection.clients.inspect(self.host)
+            self.service.use(CaFiles).check_replaceable(state, self.ca_of, self.path, pem, switches=bool(self.switches))
+        self.service.connection.clients.install_ca(self.host, self.path, pem)
         return {}
 
-    def _install_ca(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        file = FileInputs.of(step.inputs)
-        yield f"writing {file.path} on {file.host}"
-        pem = file.pem or self.use(ClientChecks).customer_cas(results.get("cluster_id")).read_local_ca(file.ca or "")
-        if file.ca_of:
-            state = self.connection.clients.inspect(file.host)
-            self.use(CaFiles).check_replaceable(state, file.ca_of, file.path, pem, switches=bool(file.switches))
-        self.connection.clients.install_ca(file.host, file.path, pem)
+
+@dataclass(frozen=True, kw_only=True)
+class CloseFile(_ClientStep):
+    """Makes a file on the host writable by its owner only."""
+
+    action = AccessAction.CLOSE_FILE
+    impact = Impact.NONE
+
+    path: str
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield f"changing the mode of {self.path} on {self.host}"
+        self.service.connection.clients.restrict_write_access(self.host, self.path)
         return {}
 
-    def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
+
+@dataclass(frozen=True, kw_only=True)
+class CheckClient(_AddressStep):
+    """Checks what the components of a client host must have; what is empty is not checked."""
+
+    action = AccessAction.CHECK_CLIENT
+    effect = Effect.WAIT
+    impact = Impact.NONE
+
+    addresses: tuple[str, ...]
+    certificate: str
+    hsms: int | None = None
+    """How many of the addresses each component needs, if an HSM has an IPv4 and an IPv6 one among them."""
+    cluster: str | None = None
+    """The cluster whose entry is checked in a configuration with several."""
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Read the host again, and check each component whose file a configure tool manages.
 
         What was read is also stored for other commands, even if the check then fails: the host's clusters and
@@ -483,13 +476,13 @@ class ClientSteps(Service):
         certificates if the plan set one.
         """
         yield "checking the configuration"
-        expected = self._catch_up(step)
-        state = self.connection.clients.inspect(expected.host)
-        self.use(ExpectedClients).remember(state)
-        self.use(ClientChecks).remember_left_clusters(state)
+        expected = self._catch_up()
+        state = self.service.connection.clients.inspect(expected.host)
+        self.service.use(ExpectedClients).remember(state)
+        self.service.use(ClientChecks).remember_left_clusters(state)
         if expected.certificate:
-            for cluster in self.account.clusters():
-                self.use(ClientChecks).note_certificates(cluster, state)
+            for cluster in self.service.account.clusters():
+                self.service.use(ClientChecks).note_certificates(cluster, state)
         wrong_components = [
             component.name
             for component in state.components
@@ -500,12 +493,31 @@ class ClientSteps(Service):
             raise Partial(state.host, why, Command("client check", state.host, cluster=SAME_CLUSTER))
         return {"client": state.host}
 
+    def _catch_up(self) -> CheckClient:
+        """Return what a host must have now. If the HSMs have changed since the plan, write their addresses again."""
+        if not self.addresses or not self.cluster:
+            return self
+        present = self._present_addresses(self.addresses)
+        if {*present} <= {*self.addresses} and len(present) >= (self.hsms or 0):
+            return self
+        written: list[Sequence[str]] = []
+        for component in self.service.connection.clients.inspect(self.host).components:
+            for entry in cluster_entries(component, self.cluster) if component.own_tool else ():
+                written.append(self._present_addresses(entry.addresses))
+                if {*entry.addresses} == {*written[-1]}:
+                    continue
+                self.service.run(address_step(self.host, component, self.cluster, written[-1]))
+                if entry.client_certificate and len(cluster_entries(component)) == 1:
+                    pair = CertificatePaths(entry.client_certificate, entry.client_key)
+                    self.service.run(*certificate_steps(self.host, component.name, pair))
+        return replace(self, addresses=tuple(chain(*written)), hsms=min(map(len, written), default=None))
 
-def _is_configured_as_expected(component: Component, expected: CheckInputs) -> bool:
+
+def _is_configured_as_expected(component: Component, expected: CheckClient) -> bool:
     return _has_addresses(component, expected) and _has_certificate(component, expected.certificate)
 
 
-def _has_addresses(component: Component, expected: CheckInputs) -> bool:
+def _has_addresses(component: Component, expected: CheckClient) -> bool:
     """Return whether a component has only expected addresses, and enough of them for all HSMs.
 
     The expected addresses are those of all components together, so they can include an HSM's IPv4 and IPv6 address. A

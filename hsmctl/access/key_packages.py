@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from typing_extensions import override
+
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.library_start import LibraryStarts
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
@@ -23,9 +25,8 @@ from hsmctl.base.fanout import fan_out
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names
-from hsmctl.change.operations import Runner
+from hsmctl.change.action import Action
 from hsmctl.change.rules.impact import Impact
-from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.uses import Uses, absolute
@@ -52,14 +53,6 @@ class KeyOperations:
     fix: str | None = None
 
 
-@dataclass(frozen=True, kw_only=True)
-class _InstallInputs(Inputs):
-    """A client host, and the folder of the wheels if pip is not to download them."""
-
-    host: str
-    wheels: str | None = None
-
-
 class KeyPackages(Service):
     """Checks for python-pkcs11 and asn1crypto on client hosts, and installs them."""
 
@@ -69,15 +62,6 @@ class KeyPackages(Service):
         self._failures: dict[WheelSet, tuple[float, HsmctlError]] = {}
         """When a download has failed, and why."""
         self._fetching = threading.Lock()
-
-    @property
-    def runners(self) -> Mapping[str, Runner]:
-        """The runner of the installation step, which can safely be repeated."""
-        return {
-            AccessAction.INSTALL_PACKAGES: Runner(
-                self._install, lambda _, __: None, uses=_install_uses, impact=Impact.NONE
-            )
-        }
 
     def check(
         self, hosts: Sequence[str], seconds: float, cluster_id: str = "", starts: Sequence[ClientFinding] = ()
@@ -110,7 +94,7 @@ class KeyPackages(Service):
             Conflict: no host lacks them.
             HsmctlError: a host has no Python that wheels are pinned for, or the wheels cannot be had.
         """
-        pythons = {host: self._inspect_python(host) for host in hosts}
+        pythons = {host: self.inspect_python(host) for host in hosts}
         steps = {host: self._install_step(host, python, folder) for host, python in pythons.items() if python.problem}
         if not steps:
             raise Conflict("nothing to change", f"python-pkcs11 is installed on {list_names(hosts) or 'every host'}")
@@ -135,7 +119,7 @@ class KeyPackages(Service):
             folder: The folder with the wheels; empty to download them.
         """
         try:
-            python = self._inspect_python(host)
+            python = self.inspect_python(host)
         except NoPython:
             return ()
         if python.has_library and python.problem and python.wheel_set:
@@ -146,7 +130,7 @@ class KeyPackages(Service):
         self, cluster_id: str, deadline: float, starts: Mapping[str, ClientFinding], host: str
     ) -> KeyOperations:
         try:
-            python = self._inspect_python(host)
+            python = self.inspect_python(host)
         except NoPython as error:
             return KeyOperations(host=host, possible=False, says=error.why, fix=error.hint)
         if not python.has_library:
@@ -180,7 +164,7 @@ class KeyPackages(Service):
             entries = [token for token in entries if token.cluster in ("", cluster_id)]
         return [entry_replica(entry) for entry in entries] or self.use(LibraryStarts).tokens_on(host, cluster_id)
 
-    def _inspect_python(self, host: str) -> HostPython:
+    def inspect_python(self, host: str) -> HostPython:
         """Ask a host about its Python, and whether it has the packages and a PKCS#11 library."""
         return self.connection.clients.python(host, self._library_paths(host))
 
@@ -192,13 +176,12 @@ class KeyPackages(Service):
 
     def _install_step(self, host: str, python: HostPython, folder: str) -> Step:
         """Return the installation step. The wheels are fetched now, so that no operation starts without them."""
-        inputs = _InstallInputs(host=host, wheels=absolute(folder) or None)
+        installation = InstallPackages(host=host, wheels=absolute(folder) or None)
         wheel_set = _wheel_set(host, python)
-        self._fetch(wheel_set, inputs.wheels)
-        says = f"unpack {wheel_set} in ~/.local/share/hsmctl on {host}"
-        return Step(action=AccessAction.INSTALL_PACKAGES, says=says, inputs=inputs.stored())
+        self.fetch(wheel_set, installation.wheels)
+        return installation.step(f"unpack {wheel_set} in ~/.local/share/hsmctl on {host}")
 
-    def _fetch(self, wheel_set: WheelSet, folder: str | None) -> tuple[bytes, ...]:
+    def fetch(self, wheel_set: WheelSet, folder: str | None) -> tuple[bytes, ...]:
         """Return the contents of the wheels, from the folder or by download; each set is fetched once."""
         with self._fetching:
             if (wheel_set, folder) not in self._contents:
@@ -217,25 +200,37 @@ class KeyPackages(Service):
             self._failures[wheel_set] = (self.clock.monotonic(), error)
             raise
 
-    def _install(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        inputs = _InstallInputs.of(step.inputs)
-        yield f"sending the wheels to {inputs.host}"
-        python = self._inspect_python(inputs.host)
+
+@dataclass(frozen=True, kw_only=True)
+class InstallPackages(Action[KeyPackages]):
+    """Unpacks the wheels on a client host."""
+
+    action = AccessAction.INSTALL_PACKAGES
+    impact = Impact.NONE
+    is_repeatable = True
+
+    host: str
+    wheels: str | None = None
+    """The folder of the wheels, if pip is not to download them."""
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return Uses(files=(self.wheels or "",), clients=(self.host,))
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield f"sending the wheels to {self.host}"
+        python = self.service.inspect_python(self.host)
         if python.problem:
-            wheels = self._fetch(_wheel_set(inputs.host, python), inputs.wheels)
-            python = self.connection.clients.python(inputs.host, (), wheels)
+            wheels = self.service.fetch(_wheel_set(self.host, python), self.wheels)
+            python = self.service.connection.clients.python(self.host, (), wheels)
         if python.problem:
             fix = (
                 "the login needs 10 MB in its home folder, on a file system without noexec; "
                 "where fapolicyd runs, an administrator must allow the files below ~/.local/share/hsmctl"
             )
-            raise Conflict(f"python-pkcs11 was not installed on {inputs.host}", python.problem, fix)
+            raise Conflict(f"python-pkcs11 was not installed on {self.host}", python.problem, fix)
         return {}
-
-
-def _install_uses(step: Step, _: StepResults) -> Uses:
-    inputs = _InstallInputs.of(step.inputs)
-    return Uses(files=(inputs.wheels or "",), clients=(inputs.host,))
 
 
 def _wheel_set(host: str, python: HostPython) -> WheelSet:

@@ -8,28 +8,30 @@ source would be cut off.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
-from functools import partial
 from typing import TYPE_CHECKING
 
+from typing_extensions import override
+
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.admin_plans import AdminPlans
+from hsmctl.access.admin_plans import AdminPlans, AdminStep, HostStep
 from hsmctl.access.mtls_guard import MtlsGuard
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, NotFound, Partial, Unreachable, UsageError, after_change
 from hsmctl.base.polling import Wait
-from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.rules.impact import REPEAT, Impact, finish_by_repeating
+from hsmctl.change.action import served_by
+from hsmctl.change.operations import Playbook
+from hsmctl.change.rules.impact import REPEAT, Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.cluster.certificate_notes import CertificateNotes
-from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
+from hsmctl.cluster.change_preconditions import ChangeEffects
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.client_check import certificate_command
 from hsmctl.host.rules.mtls import (
@@ -97,21 +99,13 @@ class AnchorInputs(Inputs):
     path: str | None = None
     """The certificate's file, which earlier versions stored instead of the certificate."""
 
+    def read(self) -> str:
+        """Return the certificate."""
+        return self.certificate or _certificate_checker().read_anchor(self.path or "")
 
-@dataclass(frozen=True, kw_only=True)
-class ReferenceInputs(Inputs):
-    """A trust anchor that is registered."""
-
-    reference: str
-    certificate: str | None = None
-    """In PEM, so that the journal tells which trust anchors an earlier backup has."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class EnforcementInputs(Inputs):
-    """The level to set."""
-
-    level: MtlsEnforcement
+    def added_to(self, uses: Uses) -> Uses:
+        """Add the file to what a step needs."""
+        return replace(uses, files=(*uses.files, self.path or ""))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -131,57 +125,11 @@ class MutualTls(AdminPlans):
     noun = "mtls"
 
     def playbook(self) -> Playbook:
-        """Return the runners for the steps of mTLS plans, and the functions that recheck preconditions.
+        """Return the kinds of step of mTLS plans, and the functions that recheck preconditions."""
+        actions = served_by(self, RegisterAnchor, CheckAnchor, DeregisterAnchor, SetEnforcement)
+        return Playbook(actions=actions, readers=dict.fromkeys(_ENFORCEMENT_CHECKS, self._recheck))
 
-        A resumed operation always sets the level of enforcement again.
-        """
-        as_admin = partial(Runner, secrets=self.use(Admins).secrets)
-        runners: dict[str, Runner] = {
-            AccessAction.REGISTER_ANCHOR: as_admin(
-                self._register,
-                self._find_registered,
-                uses=_with_anchor_file(admin_uses),
-                impact=Impact.THROUGH_CLI,
-                to_finish=_finish_registration,
-            ),
-            AccessAction.DEREGISTER_ANCHOR: as_admin(
-                self._deregister,
-                self._find_deregistered,
-                uses=admin_uses,
-                impact=Impact.THROUGH_CLI | Impact.REMOVES_ACCESS,
-                to_finish=finish_by_repeating,
-                checks=self._check_removal_again,
-            ),
-            AccessAction.CHECK_ANCHOR: Runner(
-                self._check_coverage, uses=_with_anchor_file(host_uses), impact=Impact.NONE
-            ),
-            AccessAction.SET_ENFORCEMENT: as_admin(
-                self._enforce,
-                lambda _, __: None,
-                uses=admin_uses,
-                impact=Impact.THROUGH_CLI | Impact.REMOVES_ACCESS,
-                to_finish=finish_by_repeating,
-                checks=self._check_enforcement_again,
-            ),
-        }
-        return Playbook(runners, dict.fromkeys(_ENFORCEMENT_CHECKS, self._recheck))
-
-    def _check_removal_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
-        """Check the hosts again, and that the reference still means the certificate that was confirmed."""
-        planned = ReferenceInputs.of(steps[0].inputs)
-        cluster = self.account.cluster(operation.target)
-        plan = self.plan_deregister(cluster, AdminAccess.of(steps[0].inputs), planned.reference)
-        if planned.certificate not in (None, ReferenceInputs.of(plan.steps[0].inputs).certificate):
-            why = "it was registered after the plan was made"
-            raise Conflict(f"{planned.reference} is another trust anchor now", why, PLAN_AGAIN)
-        return plan.checks
-
-    def _check_enforcement_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
-        if EnforcementInputs.of(steps[0].inputs).level is MtlsEnforcement.CLUSTER:
-            host = AdminAccess.of(steps[0].inputs).host
-            yield from self._check_nobody_cut_off(self.account.cluster(operation.target), host)
-
-    def _check_nobody_cut_off(self, cluster: Cluster, host: str) -> Iterator[Precondition]:
+    def check_nobody_cut_off(self, cluster: Cluster, host: str) -> Iterator[Precondition]:
         """Check every registered host and every other source before enforcement; `HOSTS` needs only two good hosts."""
         if anchors := tuple(anchor.certificate for anchor in self._read_anchors(cluster, host)):
             yield from self.use(MtlsGuard).check_policy(cluster, MtlsPolicy(anchors=anchors, is_enforced=True))
@@ -206,6 +154,20 @@ class MutualTls(AdminPlans):
         with self.connection.console.open(cluster.cluster_id, host) as console:
             return console.anchors()
 
+    def find_anchor(self, access: AdminAccess, wanted: AnchorInputs) -> Anchor | None:
+        """Return the registered anchor with this certificate, or None."""
+        pem = wanted.read().strip()
+        return next(
+            (anchor for anchor in self.read_and_note_anchors(access) if anchor.certificate.strip() == pem), None
+        )
+
+    def read_and_note_anchors(self, access: AdminAccess) -> tuple[Anchor, ...]:
+        """Read the trust anchors of a step's cluster, and tell `status` about them."""
+        with self.connection.console.open(access.cluster_id, access.host) as console:
+            anchors = console.anchors()
+        self.use(CertificateNotes).note_anchors(access.cluster_id, anchors)
+        return anchors
+
     def plan_register(self, cluster: Cluster, access: AdminAccess, path: str) -> Plan:
         """Plan to register a trust anchor on every HSM that lacks it.
 
@@ -222,11 +184,9 @@ class MutualTls(AdminPlans):
                 f"a cluster can have at most {MAX_ANCHORS}",
                 Command("mtls deregister", Blank("0x…"), cluster=SAME_CLUSTER),
             )
-        inputs = AnchorInputs(certificate=certificate)
-        register = access.step(
-            AccessAction.REGISTER_ANCHOR, f"register {path} as a trust anchor", Effect.CHANGE, inputs
-        )
-        check = access.step(AccessAction.CHECK_ANCHOR, "check that every HSM has it", Effect.WAIT, inputs)
+        anchor = AnchorInputs(certificate=certificate)
+        register = RegisterAnchor(access=access, anchor=anchor).step(f"register {path} as a trust anchor")
+        check = CheckAnchor(access=access, anchor=anchor).step("check that every HSM has it")
         return self._plan(cluster, access, "register a trust anchor", (register, check), _EFFECTS)
 
     def plan_deregister(self, cluster: Cluster, access: AdminAccess, reference: str) -> Plan:
@@ -245,9 +205,7 @@ class MutualTls(AdminPlans):
                 Command("mtls status", cluster=SAME_CLUSTER),
             )
         says = f"deregister trust anchor {reference}"
-        inputs = ReferenceInputs(reference=reference, certificate=certificates[reference])
-        step = access.step(AccessAction.DEREGISTER_ANCHOR, says, Effect.DESTROY, inputs)
-        step = replace(step, undone_by="mtls register")
+        step = DeregisterAnchor(access=access, reference=reference, certificate=certificates[reference]).step(says)
         remaining = tuple(pem for other, pem in certificates.items() if other != reference)
         warnings = (
             "running applications lose their connections if they still use a certificate of this trust anchor, which "
@@ -291,17 +249,15 @@ class MutualTls(AdminPlans):
             raise UsageError(
                 f"--admin {access.admin}", "only the user admin can change mTLS enforcement", "--admin admin"
             )
-        inputs = EnforcementInputs(level=level)
+        setting = SetEnforcement(access=access, level=level)
         if level is not MtlsEnforcement.CLUSTER:
-            says = "allow connections without a client certificate"
-            step = access.step(AccessAction.SET_ENFORCEMENT, says, Effect.CHANGE, inputs)
+            step = setting.step("allow connections without a client certificate")
             return self._plan(cluster, access, "stop enforcing mutual TLS", (step,), _EFFECTS)
-        step = access.step(AccessAction.SET_ENFORCEMENT, "require a client certificate", Effect.DESTROY, inputs)
-        step = replace(step, undone_by="mtls release")
+        step = replace(setting.step("require a client certificate"), effect=Effect.DESTROY, undone_by="mtls release")
         enforcement_checks = [self._enforcement_check(key, cluster, access) for key in _ENFORCEMENT_CHECKS]
         warnings = ("connections without a client certificate are dropped immediately",)
         plan = self._plan(cluster, access, "enforce mutual TLS", (step,), _EFFECTS, warnings)
-        host_checks = self._check_nobody_cut_off(cluster, access.host)
+        host_checks = self.check_nobody_cut_off(cluster, access.host)
         preconditions = (*plan.preconditions, *enforcement_checks, *host_checks)
         return replace(plan, preconditions=preconditions, checked_actions=(step.action,))
 
@@ -375,30 +331,62 @@ class MutualTls(AdminPlans):
         except UsageError:
             return None
 
-    def _register(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        certificate = self._step_certificate(step)
+
+@dataclass(frozen=True, kw_only=True)
+class RegisterAnchor(AdminStep[MutualTls]):
+    """Registers a trust anchor on every HSM that lacks it."""
+
+    action = AccessAction.REGISTER_ANCHOR
+    impact = Impact.THROUGH_CLI
+
+    anchor: AnchorInputs
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return self.anchor.added_to(super().uses(results))
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return (
+            f"{REPEAT}; until then keep the clients' present certificates, because an HSM that returns rejects this CA"
+        )
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        certificate = self.anchor.read()
 
         def act(session: CliSession, approval: Approval | None) -> None:
             session.register_anchor(certificate, approval)
 
-        yield from self.use(Admins).act(step, QuorumTopic.CLUSTER, act)
+        yield from self.service.use(Admins).act(self.planned, QuorumTopic.CLUSTER, act)
         return {}
 
-    def _find_registered(self, step: Step, _: StepResults) -> StepResults | None:
-        """Tell a resumed operation whether every HSM has the trust anchor: empty results if so, else None."""
-        anchor = self._find_step_anchor(step)
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        anchor = self.service.find_anchor(self.access, self.anchor)
         if anchor and anchor.coverage == FULL:
             return {}
         return None
 
-    def _check_coverage(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Check that every HSM has the anchor.
 
-        Raises:
-            Partial: an HSM lacks it.
-        """
+@dataclass(frozen=True, kw_only=True)
+class CheckAnchor(HostStep[MutualTls]):
+    """Checks that every HSM has a trust anchor, and raises Partial if one lacks it."""
+
+    action = AccessAction.CHECK_ANCHOR
+    effect = Effect.WAIT
+    impact = Impact.NONE
+
+    anchor: AnchorInputs
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return self.anchor.added_to(super().uses(results))
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         yield "checking the coverage"
-        anchor = self._find_step_anchor(step)
+        anchor = self.service.find_anchor(self.access, self.anchor)
         if anchor and anchor.coverage == UNKNOWN:
             unreported = not_reported("cannot check the trust anchor")
             raise Partial(unreported.what, unreported.why, unreported.hint)
@@ -411,32 +399,83 @@ class MutualTls(AdminPlans):
             )
         return {"trust_anchor": anchor.reference, "coverage": anchor.coverage}
 
-    def _deregister(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        reference = ReferenceInputs.of(step.inputs).reference
-        yield from self.use(Admins).act(
-            step, QuorumTopic.CLUSTER, lambda session, approval: session.deregister_anchor(reference, approval)
+
+@dataclass(frozen=True, kw_only=True)
+class DeregisterAnchor(AdminStep[MutualTls]):
+    """Removes a trust anchor."""
+
+    action = AccessAction.DEREGISTER_ANCHOR
+    effect = Effect.DESTROY
+    undone_by = "mtls register"
+    impact = Impact.THROUGH_CLI | Impact.REMOVES_ACCESS
+
+    reference: str
+    certificate: str | None = None
+    """In PEM, so that the journal tells which trust anchors an earlier backup has."""
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Check the hosts again, and that the reference still means the certificate that was confirmed."""
+        cluster = self.service.account.cluster(operation.target)
+        plan = self.service.plan_deregister(cluster, self.access, self.reference)
+        if self.certificate not in (None, DeregisterAnchor.of(plan.steps[0].inputs).certificate):
+            why = "it was registered after the plan was made"
+            raise Conflict(f"{self.reference} is another trust anchor now", why, PLAN_AGAIN)
+        return plan.checks
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return REPEAT
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        reference = self.reference
+        yield from self.service.use(Admins).act(
+            self.planned, QuorumTopic.CLUSTER, lambda session, approval: session.deregister_anchor(reference, approval)
         )
         remaining: Sequence[Anchor] = ()
         with suppress(HsmctlError):  # the anchor is gone, even if the host no longer connects
-            remaining = self._read_and_note_anchors(step)
+            remaining = self.service.read_and_note_anchors(self.access)
         if any(anchor.reference == reference for anchor in remaining):
-            raise Partial(step.says, "an HSM still has it", Command("mtls status", cluster=SAME_CLUSTER))
+            raise Partial(self.planned.says, "an HSM still has it", Command("mtls status", cluster=SAME_CLUSTER))
 
         def is_deleted(finding: StoredFinding) -> bool:
             return is_about_anchor(finding) and finding.name == reference
 
-        remember_deletion(self.connection.history, AdminAccess.of(step.inputs).cluster_id, self.clock.now(), is_deleted)
+        remember_deletion(self.service.connection.history, self.access.cluster_id, self.service.clock.now(), is_deleted)
         return {}
 
-    def _find_deregistered(self, step: Step, _: StepResults) -> StepResults | None:
-        """Tell a resumed operation whether the trust anchor is gone: empty results if so, else None."""
-        references = [anchor.reference for anchor in self._read_and_note_anchors(step)]
-        if ReferenceInputs.of(step.inputs).reference in references:
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        references = [anchor.reference for anchor in self.service.read_and_note_anchors(self.access)]
+        if self.reference in references:
             return None
         return {}
 
-    def _enforce(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        level = EnforcementInputs.of(step.inputs).level
+
+@dataclass(frozen=True, kw_only=True)
+class SetEnforcement(AdminStep[MutualTls]):
+    """Sets whether a client certificate is required."""
+
+    action = AccessAction.SET_ENFORCEMENT
+    impact = Impact.THROUGH_CLI | Impact.REMOVES_ACCESS
+    is_repeatable = True
+
+    level: MtlsEnforcement
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        if self.level is MtlsEnforcement.CLUSTER:
+            host = self.access.host
+            yield from self.service.check_nobody_cut_off(self.service.account.cluster(operation.target), host)
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return REPEAT
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        level = self.level
         reported_levels = []
 
         def act(session: CliSession, approval: Approval | None) -> None:
@@ -444,28 +483,8 @@ class MutualTls(AdminPlans):
             with after_change("the enforcement was set"):
                 reported_levels.append(session.enforcement())
 
-        yield from self.use(Admins).act(step, QuorumTopic.CLUSTER, act)
+        yield from self.service.use(Admins).act(self.planned, QuorumTopic.CLUSTER, act)
         return {"mtls_enforcement": reported_levels[0]}
-
-    def _step_certificate(self, step: Step) -> str:
-        inputs = AnchorInputs.of(step.inputs)
-        return inputs.certificate or _certificate_checker().read_anchor(inputs.path or "")
-
-    def _find_step_anchor(self, step: Step) -> Anchor | None:
-        """Return the registered anchor with the step's certificate, or None."""
-        pem = self._step_certificate(step).strip()
-        return next((anchor for anchor in self._read_and_note_anchors(step) if anchor.certificate.strip() == pem), None)
-
-    def _read_and_note_anchors(self, step: Step) -> tuple[Anchor, ...]:
-        """Read the trust anchors of a step's cluster, and tell `status` about them."""
-        with self._open_console(step) as console:
-            anchors = console.anchors()
-        self.use(CertificateNotes).note_anchors(AdminAccess.of(step.inputs).cluster_id, anchors)
-        return anchors
-
-
-def _finish_registration(_: Step, __: Plan) -> str:
-    return f"{REPEAT}; until then keep the clients' present certificates, because an HSM that returns rejects this CA"
 
 
 def _as_doubt(check: Precondition) -> Precondition:
@@ -483,13 +502,3 @@ def _certificate_checker() -> ClientCertificates:
     from hsmctl.access.io.client_certificate import ClientCertificates  # loads cryptography
 
     return ClientCertificates()
-
-
-def _with_anchor_file(uses: Callable[[Step, StepResults], Uses]) -> Callable[[Step, StepResults], Uses]:
-    """Add the trust anchor's file to what a step needs, for steps that earlier versions planned."""
-
-    def with_file(step: Step, results: StepResults) -> Uses:
-        step_uses = uses(step, results)
-        return replace(step_uses, files=(*step_uses.files, AnchorInputs.of(step.inputs).path or ""))
-
-    return with_file

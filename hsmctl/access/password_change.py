@@ -1,7 +1,7 @@
 """Plans and runs the change of an HSM user's password, together with its stored copy.
 
 `UserAccounts` passes in the steps that set the password on the HSMs, and `PasswordChanges.plan` adds steps and checks
-around them. `runners` later executes the steps.
+around them.
 
 An empty place name means that the password is typed, and `FROM_CONTEXT` stands for a source that hsmctl can only read,
 such as a command.
@@ -23,12 +23,15 @@ Any other change overwrites nothing: it sets a typed password, or one from a pla
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from typing_extensions import override
+
 from hsmctl.access.actions import AccessAction
+from hsmctl.access.admin_plans import AdminStep
 from hsmctl.access.outside_changes import OutsideChanges
 from hsmctl.access.password_proofs import PasswordProofs, ProofInputs
 from hsmctl.access.user_inputs import RoleInputs
@@ -41,7 +44,7 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret, is_stored
 from hsmctl.base.settings.hints import PASSWORD_SOURCE
 from hsmctl.base.text_format import list_names
-from hsmctl.change.operations import Runner
+from hsmctl.change.action import ServedAction, served_by
 from hsmctl.change.rules.impact import Impact, is_user_repair
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults, StepState
@@ -50,7 +53,6 @@ from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.summary import PASSWORD_ACTIONS
 from hsmctl.change.rules.uses import Uses
-from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.user import HsmUser, Role
@@ -110,7 +112,7 @@ class PasswordPlan:
 
 
 class PasswordChanges(Service):
-    """Plans and runs the change of a password."""
+    """Plans the change of a password, and serves the steps that set one."""
 
     def plan(
         self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting_steps: tuple[Step, ...], sink: str
@@ -152,7 +154,7 @@ class PasswordChanges(Service):
             command = places.own_place_command(cluster, name, stored.moved_to or PASSWORD_SOURCE)
             fix = Fix(says="name the place that has the current one", command=command)
             return self._with_confirmation(plan, cluster, name, risk, fix)
-        was_refused = self._was_refused(cluster.cluster_id, Login(name, password))
+        was_refused = self.was_refused(cluster.cluster_id, Login(name, password))
         change = stored.change
         was_superseded = change and (
             stored.moved_to or change.is_pending or (stored.place and change.left_in == stored.place)
@@ -213,76 +215,9 @@ class PasswordChanges(Service):
                 return self.use(Passwords).read_saved(place, name, cluster)
         return None
 
-    def runners(self) -> Mapping[str, Runner]:
-        """Return the functions that execute each kind of step."""
-        return {
-            AccessAction.CHECK_PASSWORD: Runner(
-                self._check_differs, uses=setting_uses, secrets=self.use(Admins).secrets, impact=Impact.NONE
-            ),
-            AccessAction.KEEP_PASSWORD: Runner(self._copy_old_password, uses=setting_uses, impact=Impact.NONE),
-            AccessAction.STAGE_PASSWORD: Runner(self._save_pending_password, uses=setting_uses, impact=Impact.NONE),
-            # Only a login shows whether the new password is set; setting it again is harmless.
-            AccessAction.CHANGE_PASSWORD: Runner(
-                self._change,
-                _always_repeat,
-                retry=self._resume_change,
-                uses=setting_uses,
-                secrets=self.secrets,
-                impact=Impact.THROUGH_CLI | Impact.REPLACES,
-                to_finish=finish_setting,
-                checks=self.check_again,
-            ),
-            AccessAction.PROMOTE_PASSWORD: Runner(
-                self._promote,
-                _always_repeat,
-                retry=self._resume_promotion,
-                uses=setting_uses,
-                upgrade=_with_copy_suffix,
-                impact=Impact.NONE,
-            ),
-        }
-
-    def check_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
-        """Check again that nobody else reads the password to be replaced, or that the one to be set again is current.
-
-        Once the HSMs may have the password, nothing must keep the change from being finished.
-        """
-        if operation.changed:
-            return
-        cluster = self.account.cluster(operation.target)
-        user = RoleInputs.of(steps[0].inputs)
-        if user.rotate:
-            yield self.use(PasswordPlaces).sole_use(cluster, user.name, user.sink)
-        elif is_user_repair(operation.plan) or ProofInputs.of(operation.plan.steps[-1].inputs).keeps_password:
-            plan = self.add_stored_password_check(operation.plan, cluster, user.name)
-            if plan.confirmed_by and not operation.plan.confirmed_by:
-                why = "it is no longer certain that it is the current one"
-                raise Conflict(f"the stored password of {user.name} was not set", why, PLAN_AGAIN)
-
-    def secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        """Yield the secrets that a password-setting step may prompt for: the admin's and the new password."""
-        user = RoleInputs.of(step.inputs)
-        cluster_id = AdminAccess.of(step.inputs).cluster_id
-        passwords = self.use(Passwords)
-
-        def check_differs() -> None:
-            if TypedInputs.of(step.inputs).must_differ:
-                list(self._check_typed_differs(step, passwords.prompt_for_new(user.name, cluster_id)))
-
-        yield from self.use(Admins).secrets(step, operation)
-        for secret in passwords.new_secrets(user.sink, user.name, cluster_id):
-            yield replace(secret, test=check_differs)
-
-    def new_password(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
-        """Return the password that a step sets; a generated one is saved first."""
-        user = RoleInputs.of(step.inputs)
-        if FINGERPRINT in earlier_results:
-            return (yield from self._pending_password(step, earlier_results))
-        # In the plans of earlier versions, the step that sets a pending password also saves it.
-        cluster_id = AdminAccess.of(step.inputs).cluster_id
-        return (
-            yield from self.use(Passwords).obtain_password(user.sink, user.name, cluster_id, pending=bool(user.rotate))
-        )
+    def actions(self) -> dict[str, ServedAction]:
+        """Return the kinds of step that change a password."""
+        return served_by(self, CheckPasswordDiffers, KeepPassword, StagePassword, ChangePassword, PromotePassword)
 
     def _plan_rotation(
         self, cluster: Cluster, access: AdminAccess, user: RoleInputs, setting_steps: tuple[Step, ...], place: str
@@ -314,13 +249,13 @@ class PasswordChanges(Service):
                     + Command("iam policy", "provisioner", cluster=None)
                     + " prints a policy that allows the copy"
                 )
-            steps.append(access.step(AccessAction.KEEP_PASSWORD, says, Effect.WAIT, inputs))
+            steps.append(KeepPassword(access=access, user=inputs).step(says))
             setting_inputs.update(self._old_password_inputs(cluster, user.name, kept_in).stored())
         says = f"save a new password in {pending.says}"
-        steps.append(access.step(AccessAction.STAGE_PASSWORD, says, Effect.WAIT, inputs))
+        steps.append(StagePassword(access=access, user=inputs).step(says))
         steps += [replace(step, inputs={**step.inputs, **setting_inputs}) for step in setting_steps]
         says = f"replace the old password in {storage.says}"
-        steps.append(access.step(AccessAction.PROMOTE_PASSWORD, says, Effect.CHANGE, inputs))
+        steps.append(PromotePassword(access=access, user=inputs).step(says))
         preconditions = []
         unfinished_step = rotation.find_step_that_set_pending(storage)
         if unfinished_step and unfinished_step.state is StepState.DONE and _is_own_password(access, user.name):
@@ -374,7 +309,7 @@ class PasswordChanges(Service):
                 return PasswordPlan(steps=setting_steps, warnings=tuple(warnings))
             says += f", with one login of {user.name}"
         inputs = RoleInputs(name=user.name, role=role, sink=place)
-        check = access.step(AccessAction.CHECK_PASSWORD, says, Effect.WAIT, inputs)
+        check = CheckPasswordDiffers(access=access, user=inputs).step(says)
         return PasswordPlan(steps=(check, *setting_steps), warnings=tuple(warnings))
 
     def _old_password_inputs(self, cluster: Cluster, name: str, kept_in: str = "") -> OldPassword:
@@ -387,9 +322,9 @@ class PasswordChanges(Service):
         passwords = self.use(Passwords)
         if passwords.operations_that_set(place):
             return True
-        return self._is_stored_in_context(cluster, name, passwords.read_saved(place, name, cluster))
+        return self.is_stored_in_context(cluster, name, passwords.read_saved(place, name, cluster))
 
-    def _is_stored_in_context(self, cluster: Cluster | str, name: str, password: Secret) -> bool:
+    def is_stored_in_context(self, cluster: Cluster | str, name: str, password: Secret) -> bool:
         """Return whether the context stores this password for a user."""
         if not is_stored(self.use(PasswordPlaces).source(cluster, name)):
             return False
@@ -399,58 +334,13 @@ class PasswordChanges(Service):
             _logger.warning("could not check that the new password of %s differs from the stored one: %s", name, error)
             return False
 
-    def _check_differs(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Raise Conflict if the password in the step's place is already the user's password.
-
-        The test may cost a failed login, but the change that follows resets the count of those.
-        """
-        user = RoleInputs.of(step.inputs)
-        access = AdminAccess.of(step.inputs)
-        passwords = self.use(Passwords)
-        password = passwords.read_saved(user.sink, user.name, access.cluster_id)
-        if _is_own_password(access, user.name):
-            is_current = password == self.use(Admins).password(access)
-        else:
-            yield f"testing the login of {user.name}"
-            is_current = self._is_login_accepted(access, Login(user.name, password))
-        if is_current:
-            raise Conflict(
-                f"the password of {user.name} was not changed",
-                f"{passwords.describe_place(user.sink, user.name)} holds the current one",
-                "put a new password there, or give --sink an empty place",
-            )
-        return {}
-
-    def _check_typed_differs(self, step: Step, password: Secret) -> Wait[None]:
-        """Raise Conflict if a typed password is known to be the current one.
-
-        If it equals the stored password, a login decides, because the operator may have stored it before setting it.
-        """
-        user = RoleInputs.of(step.inputs)
-        access = AdminAccess.of(step.inputs)
-        is_current = False
-        if _is_own_password(access, user.name):
-            is_current = password == self.use(Admins).password(access)
-        elif self._is_stored_in_context(access.cluster_id, user.name, password):
-            yield f"testing the login of {user.name}"
-            is_current = self._is_login_accepted(access, Login(user.name, password))
-        if is_current:
-            what = f"the password of {user.name} was not changed"
-            raise Conflict(what, "the one that was typed is the current one", "type a different password")
-
-    def _check_sole_use(self, step: Step) -> None:
-        """Refuse to go on if another cluster reads the place by now; an operation can be resumed weeks later."""
-        user = RoleInputs.of(step.inputs)
-        if user.rotate:
-            cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
-            self.use(PasswordPlaces).sole_use(cluster, user.name, user.sink).check()
-
-    def _was_refused(self, cluster_id: str, login: Login) -> bool:
+    def was_refused(self, cluster_id: str, login: Login) -> bool:
+        """Return whether the HSMs have refused this password before."""
         return self.connection.state.logins.has_refused(self.connection.breaker, cluster_id, login)
 
-    def _is_login_accepted(self, access: AdminAccess, login: Login) -> bool:
+    def is_login_accepted(self, access: AdminAccess, login: Login) -> bool:
         """Return whether every HSM accepts this login. A password that they have refused is not tried again."""
-        if self._was_refused(access.cluster_id, login):
+        if self.was_refused(access.cluster_id, login):
             return False
         try:
             self.use(PasswordProofs).log_in(access, replace(login, expects_refusal=True), everywhere=True)
@@ -458,90 +348,265 @@ class PasswordChanges(Service):
             return False
         return True
 
-    def _copy_old_password(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        storage = self._storage(step)
-        suffix = RotationInputs.of(step.inputs).copy_suffix
-        copy = yield from self.use(PasswordRotation).keep(storage, suffix)
+
+@dataclass(frozen=True, kw_only=True)
+class PasswordStep(AdminStep[PasswordChanges]):
+    """A step that works with a user's password, which may be stored in a place."""
+
+    user: RoleInputs
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        admin = super().uses(results)
+        place = place_uses(self.user.sink)
+        return replace(admin, files=(*admin.files, *place.files), keyring=(*admin.keyring, *place.keyring))
+
+    def _new_password(self, results: StepResults) -> Wait[Secret]:
+        """Return the password that a step sets; a generated one is saved first."""
+        if FINGERPRINT in results:
+            return (yield from self._pending_password(results))
+        # In the plans of earlier versions, the step that sets a pending password also saves it.
+        cluster_id = self.access.cluster_id
+        return (
+            yield from self.service.use(Passwords).obtain_password(
+                self.user.sink, self.user.name, cluster_id, pending=bool(self.user.rotate)
+            )
+        )
+
+    def _pending_password(self, results: StepResults) -> Wait[Secret]:
+        return self.service.use(PasswordRotation).read_staged(self._storage(), results[FINGERPRINT], self._copy_suffix)
+
+    def _check_sole_use(self) -> None:
+        """Refuse to go on if another cluster reads the place by now; an operation can be resumed weeks later."""
+        if self.user.rotate:
+            cluster = self.service.account.cluster(self.access.cluster_id)
+            self.service.use(PasswordPlaces).sole_use(cluster, self.user.name, self.user.sink).check()
+
+    def _storage(self) -> PasswordStorage:
+        return self.service.use(Passwords).storage(self.user.sink, self.user.name)
+
+    @property
+    def _copy_suffix(self) -> str:
+        return RotationInputs.of(self.planned.inputs).copy_suffix
+
+
+class CheckPasswordDiffers(PasswordStep):
+    """Refuses a change to the same password."""
+
+    action = AccessAction.CHECK_PASSWORD
+    effect = Effect.WAIT
+    impact = Impact.NONE
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        """Raise Conflict if the password in the step's place is already the user's password.
+
+        The test may cost a failed login, but the change that follows resets the count of those.
+        """
+        passwords = self.service.use(Passwords)
+        password = passwords.read_saved(self.user.sink, self.user.name, self.access.cluster_id)
+        if _is_own_password(self.access, self.user.name):
+            is_current = password == self.service.use(Admins).password(self.access)
+        else:
+            yield f"testing the login of {self.user.name}"
+            is_current = self.service.is_login_accepted(self.access, Login(self.user.name, password))
+        if is_current:
+            raise Conflict(
+                f"the password of {self.user.name} was not changed",
+                f"{passwords.describe_place(self.user.sink, self.user.name)} holds the current one",
+                "put a new password there, or give --sink an empty place",
+            )
+        return {}
+
+
+class _StorageStep(PasswordStep):
+    """A step of a rotation that works only on the place, and so needs no login."""
+
+    impact = Impact.NONE
+
+    @override
+    def secrets(self, operation: Operation) -> Iterable[StepSecret]:
+        return ()
+
+    def _copy_old_password(self) -> Wait[StepResults]:
+        copy = yield from self.service.use(PasswordRotation).keep(self._storage(), self._copy_suffix)
         return {KEPT_IN: copy.says}
 
-    def _pending_password(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
-        suffix = RotationInputs.of(step.inputs).copy_suffix
-        return self.use(PasswordRotation).read_staged(self._storage(step), earlier_results[FINGERPRINT], suffix)
 
-    def _save_pending_password(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+class KeepPassword(_StorageStep):
+    """Copies the old password."""
+
+    action = AccessAction.KEEP_PASSWORD
+    effect = Effect.WAIT
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        return self._copy_old_password()
+
+
+class StagePassword(_StorageStep):
+    """Saves a new password beside the old one."""
+
+    action = AccessAction.STAGE_PASSWORD
+    effect = Effect.WAIT
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Generate the new password and save it as pending; return its fingerprint.
 
         The operation fails if the stored password no longer equals its copy, because another change has then replaced
         it. If the old password was copied, a leftover pending one is copied too (`keep_stale`), as some HSM may have
         it.
         """
-        self.use(PasswordRotation).check_not_overtaken(self._storage(step), RotationInputs.of(step.inputs).copy_suffix)
-        password = yield from self.use(PasswordRotation).stage(
-            self._storage(step), keep_stale=KEPT_IN in earlier_results
-        )
+        self.service.use(PasswordRotation).check_not_overtaken(self._storage(), self._copy_suffix)
+        password = yield from self.service.use(PasswordRotation).stage(self._storage(), keep_stale=KEPT_IN in results)
         return {FINGERPRINT: fingerprint(password)}
 
-    def _change(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        self._check_sole_use(step)
-        password = yield from self.new_password(step, earlier_results)
-        if TypedInputs.of(step.inputs).must_differ:
-            yield from self._check_typed_differs(step, password)
-        return (yield from self._set_on_hsms(step, password))
 
-    def _resume_change(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+class PasswordSetting(PasswordStep):
+    """A step in which the admin sets the password of an existing user."""
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        """Check again that nobody else reads the password to be replaced, or that the one to be set again is current.
+
+        Once the HSMs may have the password, nothing must keep the change from being finished.
+        """
+        if operation.changed:
+            return
+        cluster = self.service.account.cluster(operation.target)
+        if self.user.rotate:
+            yield self.service.use(PasswordPlaces).sole_use(cluster, self.user.name, self.user.sink)
+        elif is_user_repair(operation.plan) or ProofInputs.of(operation.plan.steps[-1].inputs).keeps_password:
+            plan = self.service.add_stored_password_check(operation.plan, cluster, self.user.name)
+            if plan.confirmed_by and not operation.plan.confirmed_by:
+                why = "it is no longer certain that it is the current one"
+                raise Conflict(f"the stored password of {self.user.name} was not set", why, PLAN_AGAIN)
+
+    @override
+    def secrets(self, operation: Operation) -> Iterator[StepSecret]:
+        """Yield the secrets that a password-setting step may prompt for: the admin's and the new password."""
+        cluster_id = self.access.cluster_id
+        passwords = self.service.use(Passwords)
+
+        def check_differs() -> None:
+            if TypedInputs.of(self.planned.inputs).must_differ:
+                list(self._check_typed_differs(passwords.prompt_for_new(self.user.name, cluster_id)))
+
+        yield from super().secrets(operation)
+        for secret in passwords.new_secrets(self.user.sink, self.user.name, cluster_id):
+            yield replace(secret, test=check_differs)
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return finish_setting(self.planned, plan)
+
+    def _check_typed_differs(self, password: Secret) -> Wait[None]:
+        """Raise Conflict if a typed password is known to be the current one.
+
+        If it equals the stored password, a login decides, because the operator may have stored it before setting it.
+        """
+        is_current = False
+        if _is_own_password(self.access, self.user.name):
+            is_current = password == self.service.use(Admins).password(self.access)
+        elif self.service.is_stored_in_context(self.access.cluster_id, self.user.name, password):
+            yield f"testing the login of {self.user.name}"
+            is_current = self.service.is_login_accepted(self.access, Login(self.user.name, password))
+        if is_current:
+            what = f"the password of {self.user.name} was not changed"
+            raise Conflict(what, "the one that was typed is the current one", "type a different password")
+
+
+class ChangePassword(PasswordSetting):
+    """Sets a user's password on the HSMs."""
+
+    action = AccessAction.CHANGE_PASSWORD
+    impact = Impact.THROUGH_CLI | Impact.REPLACES
+    is_repeatable = True  # only a login shows whether the new password is set
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        self._check_sole_use()
+        password = yield from self._new_password(results)
+        if TypedInputs.of(self.planned.inputs).must_differ:
+            yield from self._check_typed_differs(password)
+        return (yield from self._set_on_hsms(password))
+
+    @override
+    def retry(self, results: StepResults) -> Wait[StepResults]:
         """Resume a change. An admin who changes its own password may have the new one, so that is tried first.
 
         Raises:
             Denied: neither password is accepted.
         """
-        user = RoleInputs.of(step.inputs)
-        access = AdminAccess.of(step.inputs)
-        self._check_sole_use(step)
-        password = yield from self.new_password(step, earlier_results)
-        if not _is_own_password(access, user.name):
-            return (yield from self._set_on_hsms(step, password))
-        if not self._was_refused(access.cluster_id, Login(access.admin, password)):
+        self._check_sole_use()
+        password = yield from self._new_password(results)
+        if not _is_own_password(self.access, self.user.name):
+            return (yield from self._set_on_hsms(password))
+        if not self.service.was_refused(self.access.cluster_id, Login(self.access.admin, password)):
             with suppress(PinRefused):
-                return (yield from self._set_on_hsms(step, password, log_in_with=password))
+                return (yield from self._set_on_hsms(password, log_in_with=password))
         yield "the new password was rejected; logging in with the old one"
         try:
-            return (yield from self._set_on_hsms(step, password))
+            return (yield from self._set_on_hsms(password))
         except PinRefused as error:
             why = "both the old and the new password were rejected; the change may have reached only some HSMs"
-            if user.sink:
-                why += f", and the new one is in {self._describe_new_place(step)}"
+            if self.user.sink:
+                why += f", and the new one is in {self._describe_new_place()}"
             fix = "abandon the operation, then: " + Command(
-                "user change-password", user.name, cluster=SAME_CLUSTER, options={"--admin": Blank("OTHER")}
+                "user change-password", self.user.name, cluster=SAME_CLUSTER, options={"--admin": Blank("OTHER")}
             )
-            raise Denied(f"user {user.name}", why, fix) from error
+            raise Denied(f"user {self.user.name}", why, fix) from error
 
-    def _set_on_hsms(self, step: Step, password: Secret, log_in_with: Secret | None = None) -> Wait[StepResults]:
+    def _set_on_hsms(self, password: Secret, log_in_with: Secret | None = None) -> Wait[StepResults]:
         """Set the password on the HSMs.
 
         Args:
             log_in_with: The password for the admin's login; None for the usual one.
         """
-        user = RoleInputs.of(step.inputs)
-        access = AdminAccess.of(step.inputs)
-        new_login = Login(user.name, password)
+        new_login = Login(self.user.name, password)
 
         def change(session: CliSession, approval: Approval | None) -> None:
             # If the answer is lost, the admin must be able to try its new password again.
-            if _is_own_password(access, user.name) and self._was_refused(access.cluster_id, new_login):
-                self.connection.logins.note_password_set(access.cluster_id, new_login)
+            if _is_own_password(self.access, self.user.name) and self.service.was_refused(
+                self.access.cluster_id, new_login
+            ):
+                self.service.connection.logins.note_password_set(self.access.cluster_id, new_login)
             try:
-                session.change_password(user.name, user.role, password, approval)
+                session.change_password(self.user.name, self.user.role, password, approval)
             except DeviceError as error:  # AWS does not document its message for a user who is logged in
                 why = f"{error.why}; CloudHSM does not change the password of a user who is logged in"
-                fix = log_out_advice(user.name, user.role)
-                if user.role is Role.CRYPTO_USER:
+                fix = log_out_advice(self.user.name, self.user.role)
+                if self.user.role is Role.CRYPTO_USER:
                     fix = f"if a sync check was running, repeat the command; otherwise {fix}"
                 raise DeviceError(error.what, why, fix + _STRANGERS_SESSION) from error
 
-        yield from self.use(PasswordProofs).set_password(step, password, change, log_in_with=log_in_with)
-        return {"user": user.name}
+        yield from self.service.use(PasswordProofs).set_password(
+            self.planned, password, change, log_in_with=log_in_with
+        )
+        return {"user": self.user.name}
 
-    def _promote(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+    def _describe_new_place(self) -> str:
+        """Describe where the step's new password is stored, for a message."""
+        if self.user.rotate:
+            return self._storage().pending().says
+        return self.service.use(Passwords).describe_place(self.user.sink, self.user.name)
+
+
+class PromotePassword(_StorageStep):
+    """Replaces the old stored password with the new one."""
+
+    action = AccessAction.PROMOTE_PASSWORD
+    is_repeatable = True
+
+    @classmethod
+    @override
+    def upgrade(cls, step: Step, plan: Plan, service: PasswordChanges) -> Step:
+        """Add the suffix for the old password's copy."""
+        return replace(step, inputs={"copy_suffix": dated_suffix(plan.made_at), **step.inputs})
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Move the pending password into the context's place.
 
         An operation of an earlier version has no `FINGERPRINT`, so whichever password is pending is taken. It may also
@@ -550,42 +615,35 @@ class PasswordChanges(Service):
         If the place already has the new password, an interrupted attempt has written it, and only the pending copy is
         left to delete.
         """
-        user = RoleInputs.of(step.inputs)
-        storage = self._storage(step)
-        if FINGERPRINT in earlier_results:
-            password = yield from self._pending_password(step, earlier_results)
+        storage = self._storage()
+        if FINGERPRINT in results:
+            password = yield from self._pending_password(results)
         else:
-            password = yield from self.use(Passwords).wait_until_visible(storage.pending(), storage.pending().read)
-        results: StepResults = {}
+            password = yield from self.service.use(Passwords).wait_until_visible(
+                storage.pending(), storage.pending().read
+            )
+        copied: StepResults = {}
         is_already_in_place = holds(storage, password)
         if not is_already_in_place:
-            self._check_sole_use(step)
-        if KEPT_IN not in earlier_results and not is_already_in_place:
+            self._check_sole_use()
+        if KEPT_IN not in results and not is_already_in_place:
             # Earlier versions did not always plan a copy.
-            cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
-            if has_password(storage) or self.use(PasswordPlaces).needs_copy(cluster, user.name, user.role, user.sink):
-                results = yield from self._copy_old_password(step, earlier_results)
-        yield from self.use(PasswordRotation).promote(storage, password)
-        return results
+            cluster = self.service.account.cluster(self.access.cluster_id)
+            if has_password(storage) or self.service.use(PasswordPlaces).needs_copy(
+                cluster, self.user.name, self.user.role, self.user.sink
+            ):
+                copied = yield from self._copy_old_password()
+        yield from self.service.use(PasswordRotation).promote(storage, password)
+        return copied
 
-    def _resume_promotion(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+    @override
+    def retry(self, results: StepResults) -> Wait[StepResults]:
         """Resume a promotion. For an earlier version's operation, it is done if no password is pending."""
-        storage = self._storage(step)
-        if FINGERPRINT not in earlier_results and storage.pending().read() is None:
+        storage = self._storage()
+        if FINGERPRINT not in results and storage.pending().read() is None:
             storage.pending().discard()
             return {}
-        return (yield from self._promote(step, earlier_results))
-
-    def _storage(self, step: Step) -> PasswordStorage:
-        user = RoleInputs.of(step.inputs)
-        return self.use(Passwords).storage(user.sink, user.name)
-
-    def _describe_new_place(self, step: Step) -> str:
-        """Describe where the step's new password is stored, for a message."""
-        user = RoleInputs.of(step.inputs)
-        if user.rotate:
-            return self._storage(step).pending().says
-        return self.use(Passwords).describe_place(user.sink, user.name)
+        return (yield from self.run(results))
 
 
 def log_out_advice(name: str, role: Role) -> str:
@@ -593,13 +651,6 @@ def log_out_advice(name: str, role: Role) -> str:
     if role is Role.CRYPTO_USER:
         return f"stop the applications that use {name}; to avoid an outage, see hsmctl help users"
     return f"end all other sessions of {name}"
-
-
-def setting_uses(step: Step, earlier_results: StepResults) -> Uses:
-    """Return the host, files and keyring entries that a step needs in which an admin sets a password."""
-    admin = admin_uses(step, earlier_results)
-    place = place_uses(StepUser.of(step.inputs).sink)
-    return replace(admin, files=(*admin.files, *place.files), keyring=(*admin.keyring, *place.keyring))
 
 
 def _unfinished_rotation_check(name: str, storage: PasswordStorage) -> Precondition:
@@ -630,12 +681,3 @@ def _sets_stored_password(step: Step) -> bool:
 def _is_own_password(access: AdminAccess, name: str) -> bool:
     """Return whether the admin who logs in is the user whose password changes."""
     return access.admin.lower() == name.lower()
-
-
-def _always_repeat(_: Step, __: StepResults) -> None:
-    """Report a step as not done, so that it runs again; this is for steps that can be repeated without harm."""
-
-
-def _with_copy_suffix(step: Step, plan: Plan) -> Step:
-    """Add the suffix for the old password's copy to a step that an earlier version stored without it."""
-    return replace(step, inputs={"copy_suffix": dated_suffix(plan.made_at), **step.inputs})

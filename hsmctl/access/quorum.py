@@ -6,22 +6,24 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from typing_extensions import override
+
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.admin_plans import AdminPlans
+from hsmctl.access.admin_plans import AdminPlans, AdminStep
 from hsmctl.access.user_inputs import QuorumValueInputs, TokenDeletionInputs
 from hsmctl.access.user_signing_keys import UserSigningKeys
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice
 from hsmctl.base.errors import Conflict, Denied, DeviceError, Partial, after_change
 from hsmctl.base.polling import Wait
-from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.rules.impact import Impact, finish_by_repeating
-from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.action import served_by
+from hsmctl.change.operations import Playbook
+from hsmctl.change.rules.impact import REPEAT, Impact
 from hsmctl.change.rules.operation import Operation, StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.approvals import registered_keys, registration_results
-from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses
+from hsmctl.cluster.change_preconditions import ChangeEffects
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.cli_messages import TOO_FEW_APPROVALS
 from hsmctl.host.rules.key_place import normalize_key_place
@@ -61,52 +63,15 @@ class QuorumState:
     admins: tuple[HsmUser, ...]
 
 
-@dataclass(frozen=True, kw_only=True)
-class ApproverInputs(Inputs):
-    """The key with which a user approves."""
-
-    key: str
-    role: Role = Role.ADMIN
-    replaces: str | None = None
-    """Set if the user is registered already, and not known to have this key."""
-
-
 class Quorums(AdminPlans):
     """Reads and changes the quorum settings of clusters."""
 
     noun = "quorum"
 
     def playbook(self) -> Playbook:
-        """Return the runners for the steps of quorum plans."""
-        # A registration does not show its key, so register and delete are simply repeated after an interruption.
-        admin_secrets = self.use(Admins).secrets
-        runners: dict[str, Runner] = {
-            AccessAction.REGISTER_APPROVER: Runner(
-                self._register,
-                lambda _, __: None,
-                uses=admin_uses,
-                secrets=self._registration_secrets,
-                impact=Impact.THROUGH_CLI,
-            ),
-            AccessAction.SET_QUORUM: Runner(
-                self._set_value,
-                self._find_value_set,
-                uses=admin_uses,
-                secrets=admin_secrets,
-                impact=Impact.THROUGH_CLI | Impact.REPLACES,
-                to_finish=finish_by_repeating,
-                checks=self._check_value_again,
-            ),
-            AccessAction.DELETE_TOKENS: Runner(
-                self._delete_tokens,
-                lambda _, __: None,
-                uses=admin_uses,
-                secrets=admin_secrets,
-                impact=Impact.THROUGH_CLI,
-                to_finish=finish_by_repeating,
-            ),
-        }
-        return Playbook(runners, check_result=_check_value_set)
+        """Return the kinds of step of quorum plans."""
+        actions = served_by(self, RegisterApprover, SetQuorum, DeleteTokens)
+        return Playbook(actions=actions, check_result=_check_value_set)
 
     def state(self, cluster: Cluster, host: str | None = None) -> QuorumState:
         """Read quorum values, approvers and open tokens, without a login.
@@ -145,12 +110,12 @@ class Quorums(AdminPlans):
         signing_keys = self.use(UserSigningKeys)
         access = signing_keys.registration_access(access, user, key)
         says = f"register {key} as the approval key of {access.admin}"
-        inputs = ApproverInputs(key=key, role=role)
+        registration = RegisterApprover(access=access, key=key, role=role)
         if user.quorum == ENABLED and not user.mfa:  # with MFA, only the same key is accepted
             registered = registered_keys(self.journal, cluster.cluster_id).get(user.name)
             if registered is None or registered != self.use(Admins).key_fingerprint(key):
-                inputs = replace(inputs, replaces="yes")
-        step = access.step(AccessAction.REGISTER_APPROVER, says, Effect.CHANGE, inputs)
+                registration = replace(registration, replaces="yes")
+        step = registration.step(says)
         title = f"register {access.admin} as an approver"
         plan = self._plan(cluster, access, title, (step,), ChangeEffects(user=access.admin), role=role)
         if user.name not in self.connection.context_of(cluster).admin_keys and not user.mfa:
@@ -175,7 +140,7 @@ class Quorums(AdminPlans):
             if not access.bundle:
                 fix = OptionAdvice("add --bundle FILE", in_window="name an approval file in the form")
                 raise Conflict("the change needs quorum approval", "an HSM still has this quorum", fix)
-        step = access.step(AccessAction.SET_QUORUM, says, Effect.CHANGE, inputs)
+        step = SetQuorum(access=access, quorum=inputs).step(says)
         effects = ChangeEffects(service=QuorumTopic.QUORUM)
         warnings = _single_admin_warnings(state.values, service, value)
         return replace(self._plan(cluster, access, title, (step,), effects, warnings), checked_actions=(step.action,))
@@ -188,63 +153,10 @@ class Quorums(AdminPlans):
         else:
             whose = access.admin
             inputs = TokenDeletionInputs(everybody="")
-        step = access.step(
-            AccessAction.DELETE_TOKENS, f"delete the open quorum tokens of {whose}", Effect.CHANGE, inputs
-        )
+        step = DeleteTokens(access=access, whose=inputs).step(f"delete the open quorum tokens of {whose}")
         return self._plan(cluster, access, f"delete the quorum tokens of {whose}", (step,), ChangeEffects())
 
-    def _register(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        access = AdminAccess.of(step.inputs)
-        approver = ApproverInputs.of(step.inputs)
-        signing_key = self.use(Admins).signing_key(approver.key)
-        yield from self.use(Admins).act(
-            step, None, lambda session, _: session.register_approver(signing_key), approver.role
-        )
-        return registration_results(access.cluster_id, access.admin.lower(), signing_key.public_key)
-
-    def _registration_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        approver = ApproverInputs.of(step.inputs)
-        yield self.use(Admins).key_secret(approver.key)
-        yield from self.use(Admins).secrets(step, operation, approver.role)
-
-    def _check_value_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
-        inputs = QuorumValueInputs.of(steps[0].inputs)
-        cluster = self.account.cluster(operation.target)
-        return self.plan_set(cluster, AdminAccess.of(steps[0].inputs), inputs.service, inputs.value).checks
-
-    def _set_value(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Set the value. If the HSMs then differ, the operation still ends, so that it blocks no repetition."""
-        inputs = QuorumValueInputs.of(step.inputs)
-        if inputs.service is not QuorumTopic.QUORUM or self._read_value(step) is not None:
-            refusal = yield from self._send_value(step, inputs.value)
-        else:
-            refusal = yield from self._equalize(step, max(inputs.value, MIN_VALUE))
-            if not refusal and not approvals(inputs.value):
-                with after_change(f"the quorum was set to {MIN_VALUE}"):
-                    refusal = yield from self._send_value(step, inputs.value)
-        return {_REFUSAL: refusal} if refusal else inputs.results
-
-    def _equalize(self, step: Step, value: int) -> Wait[str]:
-        """Set the quorum for quorum changes on HSMs that disagree about it; returns as `_send_value` does.
-
-        No listing shows their numbers. An HSM without a quorum issues no token, so the value is first sent without
-        approvals. Then the approvers sign, and one more of them each time that an HSM finds them too few.
-        """
-        access = AdminAccess.of(step.inputs)
-        refusal = yield from self._send_value(step, value)
-        if not refusal or not access.bundle:
-            return refusal
-        with self._open_console(step) as console:
-            most = min(len(approvers(console.users())), MAX_VALUE)
-        likely_number = max((value, *self._recorded_values(access.cluster_id)))
-        for count in range(min(likely_number, most), most + 1):
-            with after_change("some HSMs may have the new quorum"):
-                refusal = yield from self._send_value(step, value, count)
-            if TOO_FEW_APPROVALS not in refusal:
-                break
-        return refusal
-
-    def _recorded_values(self, cluster_id: str) -> list[int]:
+    def recorded_values(self, cluster_id: str) -> list[int]:
         """Return the quorums for quorum changes that an HSM may have, according to the journal."""
         values: list[int] = []
         for operation in self.connection.operations.all():
@@ -256,7 +168,88 @@ class Quorums(AdminPlans):
                     values = [*values, inputs.value] if inputs.previous is None else [inputs.previous, inputs.value]
         return values
 
-    def _send_value(self, step: Step, value: int, approvals_if_unknown: int = 0) -> Wait[str]:
+
+@dataclass(frozen=True, kw_only=True)
+class RegisterApprover(AdminStep[Quorums]):
+    """Registers the key with which the user who logs in approves."""
+
+    action = AccessAction.REGISTER_APPROVER
+    impact = Impact.THROUGH_CLI
+    is_repeatable = True  # a registration does not show its key
+
+    key: str
+    role: Role = Role.ADMIN
+    replaces: str | None = None
+    """Set if the user is registered already, and not known to have this key."""
+
+    @override
+    def secrets(self, operation: Operation) -> Iterator[StepSecret]:
+        yield self.service.use(Admins).key_secret(self.key)
+        yield from self.service.use(Admins).login_secrets(self.access, self.role)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        signing_key = self.service.use(Admins).signing_key(self.key)
+        yield from self.service.use(Admins).act(
+            self.planned, None, lambda session, _: session.register_approver(signing_key), self.role
+        )
+        return registration_results(self.access.cluster_id, self.access.admin.lower(), signing_key.public_key)
+
+
+@dataclass(frozen=True, kw_only=True)
+class SetQuorum(AdminStep[Quorums]):
+    """Sets the number of approvals that a service needs."""
+
+    action = AccessAction.SET_QUORUM
+    impact = Impact.THROUGH_CLI | Impact.REPLACES
+
+    quorum: QuorumValueInputs
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        cluster = self.service.account.cluster(operation.target)
+        return self.service.plan_set(cluster, self.access, self.quorum.service, self.quorum.value).checks
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return REPEAT
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        """Set the value. If the HSMs then differ, the operation still ends, so that it blocks no repetition."""
+        if self.quorum.service is not QuorumTopic.QUORUM or self._read_value() is not None:
+            refusal = yield from self._send_value(self.quorum.value)
+        else:
+            refusal = yield from self._equalize(max(self.quorum.value, MIN_VALUE))
+            if not refusal and not approvals(self.quorum.value):
+                with after_change(f"the quorum was set to {MIN_VALUE}"):
+                    refusal = yield from self._send_value(self.quorum.value)
+        return {_REFUSAL: refusal} if refusal else self.quorum.results
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        return self.quorum.results if self._read_value() == approvals(self.quorum.value) else None
+
+    def _equalize(self, value: int) -> Wait[str]:
+        """Set the quorum for quorum changes on HSMs that disagree about it; returns as `_send_value` does.
+
+        No listing shows their numbers. An HSM without a quorum issues no token, so the value is first sent without
+        approvals. Then the approvers sign, and one more of them each time that an HSM finds them too few.
+        """
+        refusal = yield from self._send_value(value)
+        if not refusal or not self.access.bundle:
+            return refusal
+        with self._open_console() as console:
+            most = min(len(approvers(console.users())), MAX_VALUE)
+        likely_number = max((value, *self.service.recorded_values(self.access.cluster_id)))
+        for count in range(min(likely_number, most), most + 1):
+            with after_change("some HSMs may have the new quorum"):
+                refusal = yield from self._send_value(value, count)
+            if TOO_FEW_APPROVALS not in refusal:
+                break
+        return refusal
+
+    def _send_value(self, value: int, approvals_if_unknown: int = 0) -> Wait[str]:
         """Set a value and read it back. Return why an HSM has another one; empty if none has.
 
         Each HSM decides by itself, so a refusal is raised only if it has left the HSMs in agreement.
@@ -266,17 +259,19 @@ class Quorums(AdminPlans):
         def send(session: CliSession, approval: Approval | None) -> None:
             nonlocal was_sent
             was_sent = True
-            session.set_quorum_value(QuorumValueInputs.of(step.inputs).service, value, approval)
+            session.set_quorum_value(self.quorum.service, value, approval)
 
         refusal = None
         try:
-            yield from self.use(Admins).act(step, QuorumTopic.QUORUM, send, approvals_if_unknown=approvals_if_unknown)
+            yield from self.service.use(Admins).act(
+                self.planned, QuorumTopic.QUORUM, send, approvals_if_unknown=approvals_if_unknown
+            )
         except (Denied, DeviceError) as error:
             if not was_sent:
                 raise
             refusal = error
         with after_change("the quorum was sent"):
-            present_value = self._read_value(step)
+            present_value = self._read_value()
         if present_value == approvals(value):
             return ""
         if refusal is None:
@@ -285,20 +280,33 @@ class Quorums(AdminPlans):
             raise refusal
         return refusal.why or refusal.what
 
-    def _read_value(self, step: Step) -> int | None:
+    def _read_value(self) -> int | None:
         """Return the approvals that the step's service needs; None if the HSMs disagree."""
-        with self._open_console(step) as console:
+        with self._open_console() as console:
             values, _tokens = console.quorum()
-        return values.get(QuorumValueInputs.of(step.inputs).service)
+        return values.get(self.quorum.service)
 
-    def _find_value_set(self, step: Step, _: StepResults) -> StepResults | None:
-        """Return the step's results if the value is already set, and None if the step must run."""
-        inputs = QuorumValueInputs.of(step.inputs)
-        return inputs.results if self._read_value(step) == approvals(inputs.value) else None
 
-    def _delete_tokens(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        everybody = bool(TokenDeletionInputs.of(step.inputs).everybody)
-        yield from self.use(Admins).act(step, None, lambda session, _: session.delete_tokens(everybody=everybody))
+@dataclass(frozen=True, kw_only=True)
+class DeleteTokens(AdminStep[Quorums]):
+    """Deletes open quorum tokens."""
+
+    action = AccessAction.DELETE_TOKENS
+    impact = Impact.THROUGH_CLI
+    is_repeatable = True
+
+    whose: TokenDeletionInputs
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return REPEAT
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        everybody = bool(self.whose.everybody)
+        yield from self.service.use(Admins).act(
+            self.planned, None, lambda session, _: session.delete_tokens(everybody=everybody)
+        )
         return {}
 
 

@@ -13,18 +13,25 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
-from functools import partial
+
+from typing_extensions import override
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.admin_plans import AdminPlans
+from hsmctl.access.admin_plans import AdminPlans, AdminStep, HostStep
 from hsmctl.access.partial_passwords import PartialPasswords
-from hsmctl.access.password_change import PasswordChanges, log_out_advice, setting_uses
+from hsmctl.access.password_change import ChangePassword, PasswordChanges, PasswordSetting, PasswordStep, log_out_advice
 from hsmctl.access.password_proofs import SETTING_ACTIONS, PasswordProofs, check_proved, with_proof
 from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, RoleInputs, UserInputs
 from hsmctl.access.user_keys import add_key_checks
 from hsmctl.access.user_outage import finish_deletion, finish_setting
 from hsmctl.access.user_settings import UserSettings
-from hsmctl.access.user_signing_keys import UserSigningKeys, enrolment_command, lost_access_results
+from hsmctl.access.user_signing_keys import (
+    EnrolMfa,
+    RenewRegistration,
+    UserSigningKeys,
+    enrolment_command,
+    lost_access_results,
+)
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import AlreadyExists, Conflict, Denied, DeviceError, Partial, Unreachable, UsageError
@@ -32,13 +39,14 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.text_format import shell_word
-from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.action import served_by
+from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.rules.step_secret import StepSecret
-from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
+from hsmctl.cluster.change_preconditions import ChangeEffects
 from hsmctl.cluster.lockout import Lockouts
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import normalize_key_place
@@ -116,40 +124,13 @@ class UserAccounts(AdminPlans):
     def playbook(self) -> Playbook:
         """Return how the steps of user plans are run."""
         password_changes = self.use(PasswordChanges)
-        runners: dict[str, Runner] = {
-            AccessAction.CREATE_USER: Runner(
-                self._create,
-                self._find_creation,
-                uses=setting_uses,
-                secrets=self._creation_secrets,
-                impact=Impact.THROUGH_CLI,
-                to_finish=finish_setting,
-                checks=self._check_creation_again,
-            ),
-            AccessAction.DELETE_USER: Runner(
-                self._delete,
-                self._find_deletion,
-                uses=admin_uses,
-                secrets=self.use(Admins).secrets,
-                impact=Impact.THROUGH_CLI | Impact.FINAL | Impact.REMOVES_ACCESS,
-                to_finish=finish_deletion,
-                checks=self._check_deletion_again,
-            ),
-            **password_changes.runners(),
-            **self.use(UserSigningKeys).runners(),
-            AccessAction.REMOVE_MFA: Runner(
-                self._remove_mfa,
-                self._find_mfa_removal,
-                uses=setting_uses,
-                secrets=password_changes.secrets,
-                impact=Impact.THROUGH_CLI,
-                to_finish=finish_setting,
-                checks=password_changes.check_again,
-            ),
-            AccessAction.CHECK_USER: Runner(self._check_coverage, uses=host_uses, impact=Impact.NONE),
+        actions = {
+            **password_changes.actions(),
+            **served_by(password_changes, CreateUser, RemoveMfa, EnrolMfa, RenewRegistration),
+            **served_by(self, DeleteUser, CheckUser),
         }
         return Playbook(
-            runners,
+            actions=actions,
             starting=self._read_admin_password_first,
             risk=_deletion_risk,
             check_result=self._check_result,
@@ -243,8 +224,7 @@ class UserAccounts(AdminPlans):
             admin = acting_admin(self.connection.for_advice(tuple(users.values()), cluster, access.admin))
             raise AlreadyExists(f"user {name} exists", why, as_admin(fix, admin))
         self.use(PasswordPlaces).check_sink(cluster, name, sink)
-        inputs = CreationInputs(name=name, role=role)
-        create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)
+        create = CreateUser(access=access, user=CreationInputs(name=name, role=role)).step(f"create {name} as {role}")
         steps = (self._with_password_place(create, sink, cluster), _check_step(access, name))
         plan = self._user_plan(cluster, access, f"create user {name}", steps, ChangeEffects(user=name))
         place = self.use(Passwords).place(name, sink, cluster)
@@ -385,21 +365,6 @@ class UserAccounts(AdminPlans):
     def _require_user(self, cluster: Cluster, access: AdminAccess, name: str) -> HsmUser:
         return find(self.list(cluster, access.host).users, name)
 
-    def _check_creation_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
-        """Refuse a new user whom somebody else has created meanwhile."""
-        inputs = CreationInputs.of(steps[0].inputs)
-        if not inputs.current and not operation.changed and self._read_step_user(steps[0]):
-            why = "it was created after the plan was made"
-            raise AlreadyExists(f"user {inputs.name} exists", why, Command("user list", cluster=SAME_CLUSTER))
-        return ()
-
-    def _check_deletion_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
-        """Check again that the user owns no keys. A repair deletes only the wrong role, so it may own some."""
-        if operation.changed or not CoverageInputs.of(operation.plan.steps[-1].inputs).gone:
-            return ()
-        name = DeletionInputs.of(steps[0].inputs).name
-        return self.plan_delete(self.account.cluster(operation.target), AdminAccess.of(steps[0].inputs), name).checks
-
     def _repair_plan(
         self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects
     ) -> Plan:
@@ -442,146 +407,6 @@ class UserAccounts(AdminPlans):
         restoring_steps = self.use(UserSigningKeys).restoring_steps(access, user, steps)
         return (*steps, *restoring_steps, _access_check_step(access, user))
 
-    def _create(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        """Create the user. If some HSMs already have it, use its current password instead of a new one.
-
-        That is so if the plan says it (`current`), or if an interrupted attempt has created the user on some HSMs. The
-        password is then read from the step's `sink`, or else asked for.
-        """
-        inputs = CreationInputs.of(step.inputs)
-        name = inputs.name
-        role = inputs.role
-        cluster_id = AdminAccess.of(step.inputs).cluster_id
-        if not inputs.current and self._read_step_user(step) is None:
-            password = yield from self.use(PasswordChanges).new_password(step, earlier_results)
-        elif inputs.sink:
-            password = self.use(Passwords).read_saved(inputs.sink, name, cluster_id)
-        else:
-            yield f"{name} already exists on some HSMs: using its current password, so that it is the same on all"
-            password = self._current_password(step)
-        yield from self.use(PasswordProofs).set_password(
-            step, password, lambda session, approval: session.create_user(name, role, password, approval)
-        )
-        return {"user": name}
-
-    def _current_password(self, step: Step) -> Secret:
-        prompt = Prompt(PromptKind.CURRENT_PASSWORD, UserInputs.of(step.inputs).name)
-        return self.use(PasswordProofs).current_password(prompt, AdminAccess.of(step.inputs))
-
-    def _creation_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        """Yield the secrets that `_create` may prompt for, so that the terminal UI can ask before it starts.
-
-        The cases here must match those of `_create`.
-        """
-        inputs = CreationInputs.of(step.inputs)
-        cluster_id = AdminAccess.of(step.inputs).cluster_id
-        yield from self.use(Admins).secrets(step, operation)
-        if inputs.sink:
-            return
-        if inputs.current or (operation.changed and self._read_step_user(step) is not None):
-            yield StepSecret(read=partial(self._current_password, step), is_new=True)
-        else:
-            yield from self.use(Passwords).new_secrets("", inputs.name, cluster_id)
-
-    def _find_creation(self, step: Step, _: StepResults) -> StepResults | None:
-        """Return the step's results if every HSM has the user; with None the step creates it on the others."""
-        user = self._read_step_user(step)
-        if user and user.coverage == FULL:
-            return {"user": user.name}
-        return None
-
-    def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Delete the user with the step's role, and close the stored problems of its keys.
-
-        If the HSMs report an error and the user is unaffected, the error is raised. If only some HSMs refused, or the
-        user is gone all the same, the step ends with the error as its result `_REFUSAL`, which `_check_deleted` reports
-        at the end.
-        """
-        user = DeletionInputs.of(step.inputs)
-        try:
-            yield from self.use(Admins).act(
-                step, QuorumTopic.USER, lambda session, approval: session.delete_user(user.name, user.role, approval)
-            )
-        except DeviceError as error:
-            # Each HSM decides by itself, so the others may have deleted the user.
-            remaining = self._read_step_user(step)
-            if remaining is not None and (remaining.coverage == FULL or remaining.role != user.role):
-                raise
-            return {_REFUSAL: error.why}
-
-        def is_deleted(finding: StoredFinding) -> bool:
-            return finding.owner == user.name.lower()
-
-        remember_deletion(self.connection.history, results["cluster_id"], self.clock.now(), is_deleted)
-        return {}
-
-    def _find_deletion(self, step: Step, _: StepResults) -> StepResults | None:
-        """Return empty results if no HSM has the user with the step's role any more; None if the step must run.
-
-        A step deletes the name in one role only. If HSMs disagree about the role (`INCONSISTENT`), some still have the
-        role to delete. If all that have the user report the other role, this step is done.
-        """
-        user = self._read_step_user(step)
-        if user is None:
-            return {}
-        if user.role in (DeletionInputs.of(step.inputs).role, INCONSISTENT):
-            return None
-        return {}  # only the user with the other role remains
-
-    def _remove_mfa(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        user = RoleInputs.of(step.inputs)
-        cluster_id = AdminAccess.of(step.inputs).cluster_id
-        sets_stored_password = (
-            user.sink and not user.rotate and self.use(Passwords).has(user.sink, user.name, cluster_id)
-        )
-        password = yield from self.use(PasswordChanges).new_password(step, earlier_results)
-        if sets_stored_password:
-            self.use(PasswordProofs).check_current(step, password)
-        yield from self.use(PasswordProofs).set_password(
-            step, password, lambda session, approval: session.deregister_mfa(user.name, user.role, password, approval)
-        )
-        return {"user": user.name}
-
-    def _find_mfa_removal(self, step: Step, _: StepResults) -> StepResults | None:
-        user = self._read_step_user(step)
-        if user and not user.mfa:
-            return {"user": user.name}
-        return None
-
-    def _check_coverage(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Check that the user is now on every HSM. What a deletion has left is judged by `_check_deleted`.
-
-        Raises:
-            Partial: an HSM missed the change.
-        """
-        inputs = CoverageInputs.of(step.inputs)
-        yield "checking the coverage"
-        user = self._read_step_user(step)
-        lost_access: StepResults = {}
-        if user is None:
-            if not inputs.gone:
-                raise _missed_change_error(inputs.name, "the user does not exist")
-            coverage = _GONE
-        else:
-            if user.coverage == UNKNOWN:
-                unreported = not_reported(f"cannot check user {inputs.name}")
-                raise Partial(unreported.what, unreported.why, unreported.hint)
-            if not inputs.gone and user.coverage != FULL:
-                raise _missed_change_error(inputs.name, f"coverage {user.coverage}")
-            coverage = user.coverage
-            lost_access = lost_access_results(
-                user, had_mfa=bool(inputs.had_mfa), was_approver=bool(inputs.was_approver)
-            )
-        proof = yield from self.use(PasswordProofs).prove(step)
-        recheck_at = self.clock.now() + RECHECK_COVERAGE_AFTER
-        return {"coverage": coverage, "look_again_at": f"{recheck_at:%Y-%m-%d %H:%M} UTC", **lost_access, **proof}
-
-    def _read_step_user(self, step: Step) -> HsmUser | None:
-        """Return the user as it is now; None if it does not exist."""
-        name = UserInputs.of(step.inputs).name
-        with self._open_console(step) as console:
-            return next((user for user in console.users() if user.name == name), None)
-
     def _with_password_place(self, step: Step, sink: str, cluster: Cluster) -> Step:
         """Return the step with the place of the password that it sets, if it sets one and that is not typed.
 
@@ -599,6 +424,212 @@ class UserAccounts(AdminPlans):
         how = "the password in" if passwords.has(place, user.name, cluster) else "a new password, saved first in"
         says = f"{step.says}, with {how} {passwords.describe_place(place, user.name)}"
         return replace(step, says=says, inputs={**step.inputs, "sink": place})
+
+
+@dataclass(frozen=True, kw_only=True)
+class CreateUser(PasswordStep):
+    """Creates a user on the HSMs that lack it."""
+
+    action = AccessAction.CREATE_USER
+    impact = Impact.THROUGH_CLI
+
+    user: CreationInputs
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Refuse a new user whom somebody else has created meanwhile."""
+        if not self.user.current and not operation.changed and self._read_user(self.user.name):
+            why = "it was created after the plan was made"
+            raise AlreadyExists(f"user {self.user.name} exists", why, Command("user list", cluster=SAME_CLUSTER))
+        return ()
+
+    @override
+    def secrets(self, operation: Operation) -> Iterator[StepSecret]:
+        """Yield the secrets that `run` may prompt for, so that the terminal UI can ask before it starts.
+
+        The cases here must match those of `run`.
+        """
+        cluster_id = self.access.cluster_id
+        yield from super().secrets(operation)
+        if self.user.sink:
+            return
+        if self.user.current or (operation.changed and self._read_user(self.user.name) is not None):
+            yield StepSecret(read=self._current_password, is_new=True)
+        else:
+            yield from self.service.use(Passwords).new_secrets("", self.user.name, cluster_id)
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return finish_setting(self.planned, plan)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        """Create the user. If some HSMs already have it, use its current password instead of a new one.
+
+        That is so if the plan says it (`current`), or if an interrupted attempt has created the user on some HSMs. The
+        password is then read from the step's `sink`, or else asked for.
+        """
+        name = self.user.name
+        role = self.user.role
+        cluster_id = self.access.cluster_id
+        if not self.user.current and self._read_user(self.user.name) is None:
+            password = yield from self._new_password(results)
+        elif self.user.sink:
+            password = self.service.use(Passwords).read_saved(self.user.sink, name, cluster_id)
+        else:
+            yield f"{name} already exists on some HSMs: using its current password, so that it is the same on all"
+            password = self._current_password()
+        yield from self.service.use(PasswordProofs).set_password(
+            self.planned, password, lambda session, approval: session.create_user(name, role, password, approval)
+        )
+        return {"user": name}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        """Return the step's results if every HSM has the user; with None the step creates it on the others."""
+        user = self._read_user(self.user.name)
+        if user and user.coverage == FULL:
+            return {"user": user.name}
+        return None
+
+    def _current_password(self) -> Secret:
+        prompt = Prompt(PromptKind.CURRENT_PASSWORD, self.user.name)
+        return self.service.use(PasswordProofs).current_password(prompt, self.access)
+
+
+@dataclass(frozen=True, kw_only=True)
+class DeleteUser(AdminStep[UserAccounts]):
+    """Deletes a user in one role."""
+
+    action = AccessAction.DELETE_USER
+    effect = Effect.DESTROY
+    impact = Impact.THROUGH_CLI | Impact.FINAL | Impact.REMOVES_ACCESS
+
+    user: DeletionInputs
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Check again that the user owns no keys. A repair deletes only the wrong role, so it may own some."""
+        if operation.changed or not CoverageInputs.of(operation.plan.steps[-1].inputs).gone:
+            return ()
+        name = self.user.name
+        return self.service.plan_delete(self.service.account.cluster(operation.target), self.access, name).checks
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return finish_deletion(self.planned, plan)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        """Delete the user with the step's role, and close the stored problems of its keys.
+
+        If the HSMs report an error and the user is unaffected, the error is raised. If only some HSMs refused, or the
+        user is gone all the same, the step ends with the error as its result `_REFUSAL`, which `_check_deleted` reports
+        at the end.
+        """
+        try:
+            yield from self.service.use(Admins).act(
+                self.planned,
+                QuorumTopic.USER,
+                lambda session, approval: session.delete_user(self.user.name, self.user.role, approval),
+            )
+        except DeviceError as error:
+            # Each HSM decides by itself, so the others may have deleted the user.
+            remaining = self._read_user(self.user.name)
+            if remaining is not None and (remaining.coverage == FULL or remaining.role != self.user.role):
+                raise
+            return {_REFUSAL: error.why}
+
+        def is_deleted(finding: StoredFinding) -> bool:
+            return finding.owner == self.user.name.lower()
+
+        remember_deletion(self.service.connection.history, results["cluster_id"], self.service.clock.now(), is_deleted)
+        return {}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        """Return empty results if no HSM has the user with the step's role any more; None if the step must run.
+
+        A step deletes the name in one role only. If HSMs disagree about the role (`INCONSISTENT`), some still have the
+        role to delete. If all that have the user report the other role, this step is done.
+        """
+        user = self._read_user(self.user.name)
+        if user is None:
+            return {}
+        if user.role in (self.user.role, INCONSISTENT):
+            return None
+        return {}  # only the user with the other role remains
+
+
+class RemoveMfa(PasswordSetting):
+    """Disables a user's MFA, which also sets the password."""
+
+    action = AccessAction.REMOVE_MFA
+    impact = Impact.THROUGH_CLI
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        cluster_id = self.access.cluster_id
+        sets_stored_password = (
+            self.user.sink
+            and not self.user.rotate
+            and self.service.use(Passwords).has(self.user.sink, self.user.name, cluster_id)
+        )
+        password = yield from self._new_password(results)
+        if sets_stored_password:
+            self.service.use(PasswordProofs).check_current(self.planned, password)
+        yield from self.service.use(PasswordProofs).set_password(
+            self.planned,
+            password,
+            lambda session, approval: session.deregister_mfa(self.user.name, self.user.role, password, approval),
+        )
+        return {"user": self.user.name}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        user = self._read_user(self.user.name)
+        if user and not user.mfa:
+            return {"user": user.name}
+        return None
+
+
+@dataclass(frozen=True, kw_only=True)
+class CheckUser(HostStep[UserAccounts]):
+    """Checks the result of a change, as the last step of every plan."""
+
+    action = AccessAction.CHECK_USER
+    effect = Effect.WAIT
+    impact = Impact.NONE
+
+    user: CoverageInputs
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        """Check that the user is now on every HSM. What a deletion has left is judged by `_check_deleted`.
+
+        Raises:
+            Partial: an HSM missed the change.
+        """
+        yield "checking the coverage"
+        user = self._read_user(self.user.name)
+        lost_access: StepResults = {}
+        if user is None:
+            if not self.user.gone:
+                raise _missed_change_error(self.user.name, "the user does not exist")
+            coverage = _GONE
+        else:
+            if user.coverage == UNKNOWN:
+                unreported = not_reported(f"cannot check user {self.user.name}")
+                raise Partial(unreported.what, unreported.why, unreported.hint)
+            if not self.user.gone and user.coverage != FULL:
+                raise _missed_change_error(self.user.name, f"coverage {user.coverage}")
+            coverage = user.coverage
+            lost_access = lost_access_results(
+                user, had_mfa=bool(self.user.had_mfa), was_approver=bool(self.user.was_approver)
+            )
+        proof = yield from self.service.use(PasswordProofs).prove(self.planned)
+        recheck_at = self.service.clock.now() + RECHECK_COVERAGE_AFTER
+        return {"coverage": coverage, "look_again_at": f"{recheck_at:%Y-%m-%d %H:%M} UTC", **lost_access, **proof}
 
 
 def _missed_change_error(name: str, state: str) -> Partial:
@@ -677,7 +708,7 @@ def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequ
 def _password_steps(access: AdminAccess, user: HsmUser) -> tuple[Step, ...]:
     """Return the steps that set a password. A locked user's MFA is disabled first: it would block the change."""
     inputs = RoleInputs(name=user.name, role=_require_role(user))
-    change = access.step(AccessAction.CHANGE_PASSWORD, f"set the password of {user.name}", Effect.CHANGE, inputs)
+    change = ChangePassword(access=access, user=inputs).step(f"set the password of {user.name}")
     if user.mfa and _is_locked(user):
         return (_remove_mfa_step(access, user), change)
     return (change,)
@@ -685,9 +716,7 @@ def _password_steps(access: AdminAccess, user: HsmUser) -> tuple[Step, ...]:
 
 def _remove_mfa_step(access: AdminAccess, user: HsmUser) -> Step:
     says = f"disable MFA for {user.name}, which also sets the password"
-    return access.step(
-        AccessAction.REMOVE_MFA, says, Effect.CHANGE, RoleInputs(name=user.name, role=_require_role(user))
-    )
+    return RemoveMfa(access=access, user=RoleInputs(name=user.name, role=_require_role(user))).step(says)
 
 
 def _replicate_step(access: AdminAccess, name: str, role: Role) -> Step:
@@ -696,9 +725,7 @@ def _replicate_step(access: AdminAccess, name: str, role: Role) -> Step:
     It uses the current password, because another one would differ from that on the other HSMs.
     """
     says = f"create {name} on the HSMs that lack it, and set its current password there"
-    return access.step(
-        AccessAction.CREATE_USER, says, Effect.CHANGE, CreationInputs(name=name, role=role, current="yes")
-    )
+    return CreateUser(access=access, user=CreationInputs(name=name, role=role, current="yes")).step(says)
 
 
 def _delete_steps(access: AdminAccess, user: HsmUser) -> Sequence[Step]:
@@ -708,8 +735,7 @@ def _delete_steps(access: AdminAccess, user: HsmUser) -> Sequence[Step]:
 
 
 def _delete_step(access: AdminAccess, name: str, role: str) -> Step:
-    says = f"delete {name} ({role})"
-    return access.step(AccessAction.DELETE_USER, says, Effect.DESTROY, DeletionInputs(name=name, role=role))
+    return DeleteUser(access=access, user=DeletionInputs(name=name, role=role)).step(f"delete {name} ({role})")
 
 
 def _check_step(access: AdminAccess, name: str, *, gone: bool = False) -> Step:
@@ -720,13 +746,13 @@ def _check_step(access: AdminAccess, name: str, *, gone: bool = False) -> Step:
     else:
         says = f"check that {name} is on every HSM"
         inputs = CoverageInputs(name=name)
-    return access.step(AccessAction.CHECK_USER, says, Effect.WAIT, inputs)
+    return CheckUser(access=access, user=inputs).step(says)
 
 
 def _access_check_step(access: AdminAccess, user: HsmUser) -> Step:
     """Return the last step of a change of a user. It also reports if the user has lost MFA or the registration."""
     inputs = CoverageInputs(name=user.name, had_mfa=user.mfa or None, was_approver=user.quorum or None)
-    return replace(_check_step(access, user.name), inputs={**access.stored(), **inputs.stored()})
+    return _check_step(access, user.name).with_inputs(inputs)
 
 
 def _effects_on_approver(user: HsmUser) -> ChangeEffects:

@@ -16,14 +16,15 @@ one.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
-from functools import partial
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from typing_extensions import override
+
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.password_change import PasswordChanges, setting_uses
+from hsmctl.access.password_change import PasswordStep
 from hsmctl.access.password_proofs import PasswordProofs
 from hsmctl.access.user_inputs import MfaInputs, RoleInputs
 from hsmctl.access.user_outage import finish_setting
@@ -32,11 +33,10 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind, Secret
-from hsmctl.change.operations import Runner
 from hsmctl.change.rules.impact import Impact, finish_by_sync_check
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation, StepResults
-from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.approvals import fingerprint, mfa_enrolment_results, registered_keys, registration_results
 from hsmctl.connection import Service
@@ -54,31 +54,7 @@ _PASSWORD_SETTING_ACTIONS = (AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_M
 
 
 class UserSigningKeys(Service):
-    """Plans and runs the steps that give the HSMs a user's key."""
-
-    def runners(self) -> Mapping[str, Runner]:
-        """Return the functions that perform each kind of step, by its action.
-
-        A resumed operation always runs a renewal again.
-        """
-        return {
-            AccessAction.ENROL_MFA: Runner(
-                self._enrol,
-                self._find_enrolment,
-                uses=setting_uses,
-                secrets=self._enrolment_secrets,
-                impact=Impact.THROUGH_CLI,
-                to_finish=finish_setting,
-            ),
-            AccessAction.RENEW_REGISTRATION: Runner(
-                self._renew_registration,
-                lambda _, __: None,
-                uses=setting_uses,
-                secrets=self._user_secrets,
-                impact=Impact.THROUGH_CLI,
-                to_finish=finish_by_sync_check,
-            ),
-        }
+    """Plans the steps that give the HSMs a user's key."""
 
     def enrolment_steps(self, access: AdminAccess, user: HsmUser, role: Role, key: str) -> tuple[Step, ...]:
         """Return the steps that give a user MFA with this key, and keep an approver registered.
@@ -98,9 +74,7 @@ class UserSigningKeys(Service):
                 "CloudHSM uses one key for MFA and approvals",
                 "give that key with --key, or first replace it: " + register,
             )
-        enrol = access.step(
-            AccessAction.ENROL_MFA, f"{says}, and set its current password again", Effect.CHANGE, inputs
-        )
+        enrol = EnrolMfa(access=access, user=inputs).step(f"{says}, and set its current password again")
         if user.quorum:
             return (enrol, _renewal_step(access, inputs))
         return (enrol,)
@@ -148,7 +122,7 @@ class UserSigningKeys(Service):
         restoring = []
         if any(step.action == AccessAction.REMOVE_MFA for step in steps):
             says = f"enable MFA for {user.name} again, with {key}"
-            restoring.append(access.step(AccessAction.ENROL_MFA, says, Effect.CHANGE, inputs))
+            restoring.append(EnrolMfa(access=access, user=inputs).step(says))
         if user.quorum:
             restoring.append(_renewal_step(access, inputs))
         return tuple(restoring)
@@ -199,83 +173,122 @@ class UserSigningKeys(Service):
             return False
         return fingerprint(admins.signing_key(key).public_key) not in known_fingerprints
 
-    def _enrol(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+
+@dataclass(frozen=True, kw_only=True)
+class _SigningKeyStep(PasswordStep):
+    """A step that gives the HSMs a user's key."""
+
+    impact = Impact.THROUGH_CLI
+
+    user: MfaInputs
+
+    def _user_password(self, results: StepResults) -> Wait[Secret]:
+        """Return the password that the step's user has by now."""
+        if self.user.after_setting:
+            return (yield from self._new_password(results))
+        return self._current_password()
+
+    def _current_password(self) -> Secret:
+        prompt = Prompt(PromptKind.PASSWORD, self.user.name)
+        return self.service.use(PasswordProofs).current_password(prompt, self.access)
+
+    def _user_secrets(self) -> Iterator[StepSecret]:
+        """Yield the passphrase of the user's key, and the user's password, as secrets that the step may prompt for.
+
+        `is_new` makes the terminal UI ask for the password twice, to catch a typing error.
+        """
+        cluster_id = self.access.cluster_id
+        yield self.service.use(Admins).key_secret(self.user.key)
+        if self.user.after_setting:
+            yield from self.service.use(Passwords).new_secrets(self.user.sink, self.user.name, cluster_id)
+        else:
+            read = self._current_password
+            yield StepSecret(
+                read=read,
+                test=lambda: self.service.use(PasswordProofs).check_current(self.planned, read()),
+                is_new=True,
+            )
+
+    def _present_user(self) -> HsmUser:
+        with self._open_console() as console:
+            return find(console.users(), self.user.name)
+
+
+class EnrolMfa(_SigningKeyStep):
+    """Enables MFA for a user, or replaces its key."""
+
+    action = AccessAction.ENROL_MFA
+
+    @override
+    def secrets(self, operation: Operation) -> Iterator[StepSecret]:
+        yield from super().secrets(operation)
+        yield from self._user_secrets()
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return finish_setting(self.planned, plan)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Enable MFA for the step's user with the step's key, yielding progress messages.
 
         If an approver's MFA key is replaced, the key for approvals changes with it (`change_quorum`).
         """
-        user = MfaInputs.of(step.inputs)
-        key = self.use(Admins).signing_key(user.key)
-        password = yield from self._user_password(step, earlier_results)
-        replaces_approval_key = bool(user.replaces and self._read_step_user(step).quorum)
+        key = self.service.use(Admins).signing_key(self.user.key)
+        password = yield from self._user_password(results)
+        replaces_approval_key = bool(self.user.replaces and self._present_user().quorum)
 
         def enrol(session: CliSession, approval: Approval | None) -> None:
-            session.register_mfa(user.name, user.role, password, key, approval, change_quorum=replaces_approval_key)
+            session.register_mfa(
+                self.user.name, self.user.role, password, key, approval, change_quorum=replaces_approval_key
+            )
 
-        if not user.after_setting:
-            self.use(PasswordProofs).check_current(step, password)
-        yield from self.use(PasswordProofs).set_password(step, password, enrol)
-        return mfa_enrolment_results(AdminAccess.of(step.inputs).cluster_id, user.name, key.public_key)
+        if not self.user.after_setting:
+            self.service.use(PasswordProofs).check_current(self.planned, password)
+        yield from self.service.use(PasswordProofs).set_password(self.planned, password, enrol)
+        return mfa_enrolment_results(self.access.cluster_id, self.user.name, key.public_key)
 
-    def _find_enrolment(self, step: Step, _: StepResults) -> StepResults | None:
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
         """Return the step's results if the user has MFA now, and None if the step must run.
 
         The HSMs do not show which key the user has, so the replacement of a key is always repeated.
         """
-        user = self._read_step_user(step)
-        if user.mfa == ENABLED and not MfaInputs.of(step.inputs).replaces:
+        user = self._present_user()
+        if user.mfa == ENABLED and not self.user.replaces:
             return {"user": user.name}
         return None
 
-    def _renew_registration(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+
+class RenewRegistration(_SigningKeyStep):
+    """Keeps a user registered as an approver."""
+
+    action = AccessAction.RENEW_REGISTRATION
+    is_repeatable = True
+
+    @override
+    def secrets(self, operation: Operation) -> Iterable[StepSecret]:
+        return self._user_secrets()
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return finish_by_sync_check(self.planned, plan)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Register the user as an approver again, unless the registration has survived with the same key.
 
         The user logs in itself, because `_renewal_step` names it as the step's admin. No approval is needed, so `act`
         gets None as the quorum topic.
         """
-        user = MfaInputs.of(step.inputs)
-        if self._read_step_user(step).quorum == ENABLED and not user.replaces:
+        if self._present_user().quorum == ENABLED and not self.user.replaces:
             return {}
-        key = self.use(Admins).signing_key(user.key)
-        password = yield from self._user_password(step, earlier_results)
-        yield from self.use(Admins).act(
-            step, None, lambda session, _: session.register_approver(key), user.role, password=password
+        key = self.service.use(Admins).signing_key(self.user.key)
+        password = yield from self._user_password(results)
+        yield from self.service.use(Admins).act(
+            self.planned, None, lambda session, _: session.register_approver(key), self.user.role, password=password
         )
-        return registration_results(AdminAccess.of(step.inputs).cluster_id, user.name, key.public_key)
-
-    def _user_password(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
-        """Return the password that the step's user has by now."""
-        user = MfaInputs.of(step.inputs)
-        if user.after_setting:
-            return (yield from self.use(PasswordChanges).new_password(step, earlier_results))
-        return self._current_password(step)
-
-    def _current_password(self, step: Step) -> Secret:
-        prompt = Prompt(PromptKind.PASSWORD, MfaInputs.of(step.inputs).name)
-        return self.use(PasswordProofs).current_password(prompt, AdminAccess.of(step.inputs))
-
-    def _enrolment_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        yield from self.use(Admins).secrets(step, operation)
-        yield from self._user_secrets(step, operation)
-
-    def _user_secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
-        """Yield the passphrase of the user's key, and the user's password, as secrets that the step may prompt for.
-
-        `is_new` makes the terminal UI ask for the password twice, to catch a typing error.
-        """
-        user = MfaInputs.of(step.inputs)
-        cluster_id = AdminAccess.of(step.inputs).cluster_id
-        yield self.use(Admins).key_secret(user.key)
-        if user.after_setting:
-            yield from self.use(Passwords).new_secrets(user.sink, user.name, cluster_id)
-        else:
-            read = partial(self._current_password, step)
-            yield StepSecret(read=read, test=lambda: self.use(PasswordProofs).check_current(step, read()), is_new=True)
-
-    def _read_step_user(self, step: Step) -> HsmUser:
-        access = AdminAccess.of(step.inputs)
-        with self.connection.console.open(access.cluster_id, access.host) as console:
-            return find(console.users(), MfaInputs.of(step.inputs).name)
+        return registration_results(self.access.cluster_id, self.user.name, key.public_key)
 
 
 def lost_access_results(user: HsmUser, *, had_mfa: bool, was_approver: bool) -> dict[str, str]:
@@ -313,4 +326,4 @@ def _renewal_step(access: AdminAccess, user: MfaInputs) -> Step:
     """Return the step in which the user logs in and registers the key again."""
     own_access = AdminAccess(cluster_id=access.cluster_id, host=access.host, admin=user.name, admin_key=user.key)
     says = f"register {user.name} as an approver again, with {user.key}"
-    return own_access.step(AccessAction.RENEW_REGISTRATION, says, Effect.CHANGE, user)
+    return RenewRegistration(access=own_access, user=user).step(says)

@@ -511,7 +511,7 @@ def typed_change(vault: Vault, user: str, new_password: str) -> None:
     users = connection.use(UserAccounts)
     plan = users.plan_password(vault.plane.held[world.CLUSTER], AdminAccess(cluster_id=world.CLUSTER), user)
     for step in plan.steps:
-        list(users.playbook().runners[step.action].run(step, {}))
+        list(users.playbook().action(step).run({}))
 
 
 @pytest.mark.parametrize("user", ["admin", "crypto_user"])

@@ -9,7 +9,7 @@ from support.host.memory_clients import ADMIN_PASSWORD
 from support.world import CLUSTER
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.password_change import PasswordChanges
+from hsmctl.access.password_change import PasswordChanges, PromotePassword
 from hsmctl.access.user import UserAccounts
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.secret import Secret
@@ -49,8 +49,7 @@ def finish(steps):
 
 def promote(vault, step, earlier_results):
     """Resume the step that puts the pending password in place, and return its results."""
-    runner = vault.connect().use(PasswordChanges).runners()[AccessAction.PROMOTE_PASSWORD]
-    return finish(runner.retry(step, earlier_results))
+    return finish(PromotePassword.for_step(step, vault.connect().use(PasswordChanges)).retry(earlier_results))
 
 
 @pytest.fixture

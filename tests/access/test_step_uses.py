@@ -25,6 +25,16 @@ from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.key_place import normalize_key_place
 
+_TEXT_INPUTS = "name key reference user shared everybody component options path addresses certificate"
+_REQUIRED_INPUTS = {
+    **dict.fromkeys(_TEXT_INPUTS.split(), "any"),
+    "cluster": world.CLUSTER,
+    "role": "admin",
+    "service": "user",
+    "value": "2",
+    "level": "none",
+}
+
 
 def test_an_admin_uses_keys_bundle_and_host() -> None:
     access = AdminAccess(cluster_id=world.CLUSTER, host="web", admin_key="pkcs11:token=vault;object=a", bundle="/b")
@@ -39,11 +49,13 @@ def test_a_pin_in_a_uri_does_not_reach_a_plan() -> None:
 
 @pytest.mark.parametrize("noun", ["user", "quorum", "mtls", "client", "sync"])
 def test_every_step_on_a_client_host_names_it(noun: str, tmp_path: Path) -> None:
-    for action, runner in playbook_of(world.World().hsmctl(folder=tmp_path), noun).runners.items():
+    playbook = playbook_of(world.World().hsmctl(folder=tmp_path), noun)
+    assert playbook.actions
+    for action in playbook.actions:
         if action in (AccessAction.ADMIT_HOST, AccessAction.REVOKE_HOST, SAVE_SETTINGS):  # these use no host
             continue
-        step = AdminAccess(cluster_id=world.CLUSTER, host="web").step(action, "", cluster=world.CLUSTER)
-        assert runner.uses(step, {}).clients == ("web",), action
+        step = AdminAccess(cluster_id=world.CLUSTER, host="web").step(action, "", **_REQUIRED_INPUTS)
+        assert playbook.action(step).uses({}).clients == ("web",), action
 
 
 def test_client_certificates_have_absolute_paths() -> None:
