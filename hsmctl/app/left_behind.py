@@ -31,7 +31,7 @@ from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion
 from hsmctl.cluster.rules.initialization import CaChoice, CaKind
 from hsmctl.integration.key_steps import ServiceCertificateInputs, ServiceKeyInputs
 from hsmctl.integration.rules.steps import IntegrationAction, IntegrationInputs
-from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, spec_of_inputs
+from hsmctl.key.rules.change_steps import KeyAction, NewKeyInputs, TokenInputs
 from hsmctl.kms.rules.actions import KmsAction
 from hsmctl.kms.stores import CreateStore
 from hsmctl.recovery.rules.drill_steps import DrillAction
@@ -314,7 +314,7 @@ class _Leftovers:
             key_id = {key["label"]: key["key_id"] for key in integration["keys"]}[label]
             pair = [Identity(object_class, bytes.fromhex(key_id), label.encode()) for object_class in _PAIR]
             return self._key("key", pair, integration["cluster_id"], integration["token"])
-        spec = spec_of_inputs(record.step.inputs)
+        spec = NewKeyInputs.of(record.step.inputs).spec
         classes = _PAIR if spec.kind in PAIRED else (ObjectClass.SECRET,)
         objects = [Identity(object_class, spec.key_id, spec.label) for object_class in classes]
         thing = self._key("key", objects, self.operation.plan.cluster_id, TokenInputs.at(record.step.inputs).name)

@@ -14,6 +14,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.changing.delete import KeyDeletion
 from hsmctl.key.changing.planning import ChangeScope
 from hsmctl.key.changing.set_rename import KeyAttributes
+from hsmctl.key.playbook import KeyPlaybook
 from hsmctl.state.rules.observation import Observation, Scope, SeenKey, StoredFinding, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.token.replicas import lab_replicas
@@ -224,5 +225,5 @@ def test_a_deletion_that_was_interrupted_after_the_key_was_gone_is_recorded_on_r
     (step,) = world.plan_delete(DATA).steps
     for hsm_id in HSMS:
         world.tokens.held[hsm_id] = []
-    world.connection.use(KeyDeletion).runners[step.action].look(step, {"cluster_id": CLUSTER})
+    world.connection.use(KeyPlaybook).playbook().action(step).look({"cluster_id": CLUSTER})
     assert "key-deleted" in [record["kind"] for record in world.journal.written]

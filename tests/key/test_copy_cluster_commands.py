@@ -17,9 +17,9 @@ from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.cloudtrail import AwsCloudTrail
 from hsmctl.connection import Connection
-from hsmctl.key.copying.copy import KeyCopy
 from hsmctl.key.creating.transport_keys import TransportKeys
 from hsmctl.key.planned_tokens import PlannedTokens
+from hsmctl.key.playbook import KeyPlaybook
 from hsmctl.key.rules.change_steps import TokenInputs
 from hsmctl.token.rules.transport_name import TransportName
 
@@ -127,7 +127,7 @@ def test_the_label_is_checked_again_when_the_copy_is_made(world: ClusterWorld, n
     step = connection.operations.all()[-1].plan.steps[0]
     report(connection.history, CLUSTER, missing(label))
     with pytest.raises(Conflict, match=f"label {label} is in use by a missing key"):
-        list(connection.use(KeyCopy).runners[step.action].run(step, {}))
+        list(connection.use(KeyPlaybook).playbook().action(step).run({}))
 
 
 @pytest.mark.parametrize(
@@ -190,7 +190,7 @@ def test_a_colleague_who_resumes_a_copy_deletes_only_its_transport_keys(tmp_path
     world.machine = "b"
     connection = world.hsmctl()
     step = connection.operations.all()[-1].plan.steps[0]
-    connection.use(KeyCopy).runners[step.action].look(step, {})
+    connection.use(KeyPlaybook).playbook().action(step).look({})
     assert sorted(key.identity.label for key in token.inventory().keys) == [b"data", in_use.label]
 
 

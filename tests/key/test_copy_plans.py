@@ -15,9 +15,8 @@ from support.world import FakeToken, FakeTokens, aes, connected
 
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.key.copying.copy import KeyCopy
-from hsmctl.key.rules.change_steps import KeyAction
-from hsmctl.key.rules.copy_rules import CopyEnd, copy_step
+from hsmctl.key.copying.copy import CopyKey, KeyCopy, copy_step
+from hsmctl.key.rules.copy_rules import CopyEnd
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, Proof, ProofKind
 from hsmctl.token.rules.key_data import Template
@@ -51,10 +50,8 @@ def looked_for(tokens: FakeTokens) -> StepResults | None:
     tokens.replicate = False
     connection = connected(tokens=tokens)
     connection.replicas.planned = lambda name, *_: {"here": HERE, "there": THERE}[name]
-    copy = connection.use(KeyCopy)
-    look = copy.runners[KeyAction.COPY_KEY].look
-    assert look is not None
-    return look(copy_step(WHOLE, "whole", CopyEnd(replica=HERE), CopyEnd(replica=THERE), {}), {})
+    step = copy_step(WHOLE, "whole", CopyEnd(replica=HERE), CopyEnd(replica=THERE), {})
+    return CopyKey.for_step(step, connection.use(KeyCopy)).look({})
 
 
 def test_a_resumed_copy_is_made_sensitive() -> None:

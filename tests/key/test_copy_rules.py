@@ -9,6 +9,7 @@ import pytest
 from support.world import aes, made_keys
 
 from hsmctl.change.rules.plan import Plan
+from hsmctl.key.copying.copy import copy_step
 from hsmctl.key.rules.copy_rules import (
     CopyEnd,
     TokenContent,
@@ -17,7 +18,6 @@ from hsmctl.key.rules.copy_rules import (
     check_keys,
     check_mechanisms,
     check_token_takes,
-    copy_step,
     copy_template,
     public_keys_of,
     same_fingerprint,

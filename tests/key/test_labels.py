@@ -19,11 +19,11 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.changing.attribute_step import AttributeSteps
 from hsmctl.key.changing.planning import ChangeScope
 from hsmctl.key.changing.rotate import KeyRotation
 from hsmctl.key.changing.set_rename import KeyAttributes
 from hsmctl.key.finding.sync_problems import KeyProblems
+from hsmctl.key.playbook import KeyPlaybook
 from hsmctl.key.rules.labels import missing_key_label_conflicts
 from hsmctl.state.remember import remember_deletion, store
 from hsmctl.state.rules.observation import Observation, Scope, Sighting, keys_of
@@ -292,7 +292,7 @@ def test_a_renaming_asks_again_when_it_runs(unchecked):
     (step,) = changes.plan_rename(unchecked.scope(), list, b"gone", seconds=30).steps
     unchecked.hide()
     with pytest.raises(Conflict, match="in use by a missing key"):
-        list(changes.use(AttributeSteps).runners[step.action].run(step, {"cluster_id": CLUSTER}))
+        list(changes.use(KeyPlaybook).playbook().action(step).run({"cluster_id": CLUSTER}))
 
 
 @pytest.mark.parametrize("is_listed", [True, False])
@@ -305,7 +305,7 @@ def test_a_rotation_asks_again_before_its_first_renaming(unchecked, is_listed):
     else:
         unchecked.hide()
     with pytest.raises(Conflict, match="label gone"):
-        list(rotation.runners[step.action].run(step, {"cluster_id": CLUSTER}))
+        list(rotation.use(KeyPlaybook).playbook().action(step).run({"cluster_id": CLUSTER}))
 
 
 @pytest.mark.parametrize(("key_id", "failures"), [(b"\x01", 0), (b"\x02", 1)])
@@ -402,4 +402,4 @@ def test_a_renaming_stops_if_an_unrelated_key_has_got_the_label(unchecked):
     unchecked.hide()
     unchecked.consoles.cluster.keys = tuple(replace(key, coverage="full") for key in unchecked.consoles.cluster.keys)
     with pytest.raises(Conflict, match="label gone is already in use"):
-        list(changes.use(AttributeSteps).runners[step.action].run(step, {"cluster_id": CLUSTER}))
+        list(changes.use(KeyPlaybook).playbook().action(step).run({"cluster_id": CLUSTER}))

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
+
+from typing_extensions import override
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Grade
 from hsmctl.base.polling import Wait
-from hsmctl.change.operations import Runner
 from hsmctl.change.rules.impact import REPEAT, Impact, finish_by_sync_check
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import PLAN_AGAIN, Plan, Precondition, Step
@@ -20,6 +21,7 @@ from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.changing.cli_attributes import ClusterAttributes
+from hsmctl.key.changing.label_claim import ClaimStep
 from hsmctl.key.changing.planning import ChangePlanning, ChangeScope
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.creating.labels import LabelChecks, certificate_conflicts
@@ -31,12 +33,15 @@ from hsmctl.key.rules.attribute_limits import (
     track_attributes,
 )
 from hsmctl.key.rules.change_steps import (
+    ChangedToken,
     ChangeInputs,
     KeyAction,
     allows_duplicate,
     attributes_of_inputs,
     identity_after,
+    kind_of,
     rename_record,
+    search_inputs,
 )
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
@@ -48,7 +53,7 @@ from hsmctl.token.rules.replica import Replica
 
 
 class AttributeSteps(Service):
-    """Joins such steps to a plan, and runs them."""
+    """Joins such steps to a plan."""
 
     def check_changeable(self, scope: ChangeScope) -> None:
         """Raise UsageError for a CloudHSM token without a cluster setting, which cloudhsm-cli needs."""
@@ -82,21 +87,28 @@ class AttributeSteps(Service):
             steps = (*certificate_steps, *key_steps) if sets_id else (*key_steps, *certificate_steps)
         return self.use(ChangePlanning).make_plan(title, scope, replica, steps, checks, warnings)
 
-    @property
-    def runners(self) -> Mapping[str, Runner]:
-        """The runner of the step."""
-        return {
-            KeyAction.CHANGE_KEY: Runner(
-                run=self._change,
-                look=self._results_if_changed,
-                uses=change_uses,
-                impact=_change_impact,
-                to_finish=_finish_change,
-                checks=self._check_change_again,
-            ),
-        }
 
-    def _check_change_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+@dataclass(frozen=True, kw_only=True)
+class ChangeKey(ClaimStep):
+    """Sets attributes of one object. The object, its token and the new values add inputs."""
+
+    action = KeyAction.CHANGE_KEY
+
+    change: ChangeInputs
+
+    @property
+    @override
+    def impact(self) -> Impact:
+        wanted = attributes_of_inputs(self.planned.inputs)
+        impact = Impact.NONE
+        if self.change.reference is not None:
+            impact |= Impact.THROUGH_CLI
+        if any(IRREVERSIBLE_VALUES.get(name) is value for name, value in wanted.items()):
+            impact |= Impact.FINAL
+        return impact
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
         """Check the owners, copies and quorums of a cluster's keys again, and that disabling leaves a key no use."""
         disabling = [step for step in steps if ChangeInputs.of(step.inputs).why == "disable"]
         if disabling:
@@ -104,12 +116,69 @@ class AttributeSteps(Service):
         cli_steps = tuple(step for step in steps if ChangeInputs.of(step.inputs).reference is not None)
         if not cli_steps:
             return ()
-        replica = self.use(PlannedTokens).replica(steps[0].inputs, operation.plan.cluster_id)
+        replica = self.service.use(PlannedTokens).replica(self.planned.inputs, operation.plan.cluster_id)
         bundle = ChangeInputs.of(cli_steps[0].inputs).bundle or ""
-        _steps, checks = self.use(ClusterAttributes).add_references(replica, cli_steps, bundle)
+        _steps, checks = self.service.use(ClusterAttributes).add_references(replica, cli_steps, bundle)
         if not replica.is_cli_only:
             checks += tuple(self._certificate_conflicts(cli_steps, operation.found))
         return checks
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return change_uses(self.planned, results)
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        """Advise a sync check after a renaming, because the same command would not find the key."""
+        if attributes_of_inputs(self.planned.inputs).keys().isdisjoint({"label", "id"}):
+            return REPEAT
+        return finish_by_sync_check(self.planned, plan)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        """Write the journal first, so that the previous uses survive an interruption."""
+        key = key_of_inputs(self.planned.inputs)
+        wanted = in_safe_order(attributes_of_inputs(self.planned.inputs))
+        yield f"setting {', '.join(wanted)}"
+        checks_label = "label" in wanted and not allows_duplicate(self.planned)
+        if self.change.reference is not None:
+            replica = self.service.use(PlannedTokens).replica(self.planned.inputs, results.get("cluster_id"))
+            self._record_change()
+            yield from self.service.use(ClusterAttributes).set(
+                replica,
+                self.change.reference,
+                key.identity,
+                wanted,
+                self.change.bundle or "",
+                checks_label=checks_label,
+            )
+        else:
+            with self.service.use(PlannedTokens).open_step_token(self.planned, results) as (replica, token):
+                if checks_label:
+                    self.service.use(LabelChecks).check_renaming(
+                        replica, token, key, identity_after(key.identity, wanted)
+                    )
+                self._record_change()
+                _set_on_token(token, key, wanted)
+                if key.identity.object_class is ObjectClass.CERTIFICATE:
+                    self.service.use(CertificateNotes).note_stored(replica, token)
+        return {}
+
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        wanted = attributes_of_inputs(self.planned.inputs)
+        key = key_of_inputs(self.planned.inputs)
+        if key.reference:
+            replica = self.service.use(PlannedTokens).replica(self.planned.inputs, results.get("cluster_id"))
+            return {} if self.service.use(ClusterAttributes).is_set(replica, key.reference, wanted) else None
+        identity = identity_after(key.identity, wanted)
+        changed_key = self.service.use(ChangePlanning).find_same(
+            self.planned, results, Key(identity=identity, key_type="", material=key.material)
+        )
+        flags = {name: value for name, value in wanted.items() if isinstance(value, bool)}
+        if changed_key and all((name in changed_key.attributes) is value for name, value in flags.items()):
+            return {}
+        return None
 
     def _certificate_conflicts(self, steps: Sequence[Step], results: StepResults) -> Iterator[Precondition]:
         """Refuse a new label that an unrelated certificate has, which the step cannot see through cloudhsm-cli."""
@@ -119,7 +188,7 @@ class AttributeSteps(Service):
                 continue
             key = key_of_inputs(step.inputs)
             identity = identity_after(key.identity, wanted)
-            with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
+            with self.service.use(PlannedTokens).open_step_token(step, results) as (replica, token):
                 yield from certificate_conflicts(replica, token, key, identity)
 
     def _check_no_new_uses(self, steps: Sequence[Step], results: StepResults) -> None:
@@ -128,7 +197,7 @@ class AttributeSteps(Service):
         for step in steps:
             key = key_of_inputs(step.inputs)
             planned_uses[key.identity, key.material] = ChangeInputs.of(step.inputs).uses
-        with self.use(PlannedTokens).open_step_token(steps[0], results) as (_, token):
+        with self.service.use(PlannedTokens).open_step_token(steps[0], results) as (_, token):
             keys = KeySearch.for_token(token).find_again([key_of_inputs(step.inputs) for step in steps])
         namesakes = Counter((key.identity, key.material) for key in keys)
         for key in keys:
@@ -137,66 +206,39 @@ class AttributeSteps(Service):
                 why = f"since the plan was made, it has gained: {', '.join(sorted(new_uses))}"
                 raise Conflict(f"{key.identity} was not disabled", why, PLAN_AGAIN)
 
-    def _change(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Run a step that sets attributes of one object.
-
-        The journal is written first, so that the previous uses survive an interruption.
-        """
-        key = key_of_inputs(step.inputs)
-        wanted = in_safe_order(attributes_of_inputs(step.inputs))
-        yield f"setting {', '.join(wanted)}"
-        change = ChangeInputs.of(step.inputs)
-        checks_label = "label" in wanted and not allows_duplicate(step)
-        if change.reference is not None:
-            replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
-            self._record_change(step)
-            yield from self.use(ClusterAttributes).set(
-                replica, change.reference, key.identity, wanted, change.bundle or "", checks_label=checks_label
-            )
-        else:
-            with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
-                if checks_label:
-                    self.use(LabelChecks).check_renaming(replica, token, key, identity_after(key.identity, wanted))
-                self._record_change(step)
-                _set_on_token(token, key, wanted)
-                if key.identity.object_class is ObjectClass.CERTIFICATE:
-                    self.use(CertificateNotes).note_stored(replica, token)
-        return {}
-
-    def _record_change(self, step: Step) -> None:
+    def _record_change(self) -> None:
         """Write to the journal that a key is disabled, enabled or renamed.
 
         A later deletion or `enable` reads that. In the step's inputs, `uses` are the key's uses before the change, and
         `place` is the token's cluster id, serial number or name; plans of earlier versions lack it.
         """
-        key = key_of_inputs(step.inputs)
-        wanted = attributes_of_inputs(step.inputs)
-        change = ChangeInputs.of(step.inputs)
-        token_field = {} if change.place is None else {"place": change.place}
-        if change.reference:
-            token_field["reference"] = change.reference
-        if change.why:
-            timestamp = self.clock.now().isoformat()
-            uses = " ".join(change.uses)
-            self.journal.append(f"key-{change.why}d", {**key_inputs(key), **token_field, "at": timestamp, "uses": uses})
+        key = key_of_inputs(self.planned.inputs)
+        wanted = attributes_of_inputs(self.planned.inputs)
+        token_field = {} if self.change.place is None else {"place": self.change.place}
+        if self.change.reference:
+            token_field["reference"] = self.change.reference
+        if self.change.why:
+            timestamp = self.service.clock.now().isoformat()
+            uses = " ".join(self.change.uses)
+            self.service.journal.append(
+                f"key-{self.change.why}d", {**key_inputs(key), **token_field, "at": timestamp, "uses": uses}
+            )
         if identity_after(key.identity, wanted) != key.identity:
-            self.journal.append("key-renamed", {**rename_record(key, wanted), **token_field})
+            self.service.journal.append("key-renamed", {**rename_record(key, wanted), **token_field})
 
-    def _results_if_changed(self, step: Step, results: StepResults) -> StepResults | None:
-        """Tell a resumed operation whether its change has happened: empty results if so, else None."""
-        wanted = attributes_of_inputs(step.inputs)
-        key = key_of_inputs(step.inputs)
-        if key.reference:
-            replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
-            return {} if self.use(ClusterAttributes).is_set(replica, key.reference, wanted) else None
-        identity = identity_after(key.identity, wanted)
-        changed_key = self.use(ChangePlanning).find_same(
-            step, results, Key(identity=identity, key_type="", material=key.material)
-        )
-        flags = {name: value for name, value in wanted.items() if isinstance(value, bool)}
-        if changed_key and all((name in changed_key.attributes) is value for name, value in flags.items()):
-            return {}
-        return None
+
+def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes], says: str, why: str = "") -> Step:
+    """Return a step that changes an object's attributes; `why` is `disable`, `enable` or empty.
+
+    Each new value is stored under `set:NAME`: a label or an id in hex, a flag as `True` or `False`.
+    """
+    change = ChangeInputs(place=token.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})))
+    step = ChangeKey(change=change).step(says)
+    inputs = {**key_inputs(key), **token.inputs, **step.inputs, **search_inputs(key)}
+    for name, value in wanted.items():
+        inputs[f"set:{name}"] = value.hex() if isinstance(value, bytes) else str(value)
+    group = f"{why} {kind_of(key)}" if why else ""
+    return replace(step, inputs=inputs, group=group, key_label=key.title)
 
 
 def _set_on_token(token: Token, key: Key, wanted: Mapping[str, bool | bytes]) -> None:
@@ -213,20 +255,3 @@ def change_uses(step: Step, results: StepResults) -> Uses:
     if bundle := ChangeInputs.of(step.inputs).bundle:
         return replace(uses, files=(bundle,))
     return uses
-
-
-def _change_impact(step: Step) -> Impact:
-    wanted = attributes_of_inputs(step.inputs)
-    impact = Impact.NONE
-    if ChangeInputs.of(step.inputs).reference is not None:
-        impact |= Impact.THROUGH_CLI
-    if any(IRREVERSIBLE_VALUES.get(name) is value for name, value in wanted.items()):
-        impact |= Impact.FINAL
-    return impact
-
-
-def _finish_change(step: Step, plan: Plan) -> str:
-    """Return how a change is finished after an outage. Under a new name, the same command would not find the key."""
-    if attributes_of_inputs(step.inputs).keys().isdisjoint({"label", "id"}):
-        return REPEAT
-    return finish_by_sync_check(step, plan)

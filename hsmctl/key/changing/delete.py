@@ -6,20 +6,22 @@ A key that is named by its key-reference, and has no label that identifies it, i
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+
+from typing_extensions import override
 
 from hsmctl.base.command import SAME_CLUSTER, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names, pluralize, printable
 from hsmctl.base.time_limit import seconds_left
-from hsmctl.change.operations import Runner
+from hsmctl.change.action import Action
 from hsmctl.change.rules.impact import Impact, finish_by_sync_check
-from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
-from hsmctl.change.rules.plan import PLAN_AGAIN, Plan, Precondition, Step
+from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
@@ -40,12 +42,13 @@ from hsmctl.key.rules.change_steps import (
     DISABLE_INSTEAD,
     DISABLING_RECORDS,
     QUARANTINE,
-    ChangeInputs,
+    ChangedToken,
     Disabled,
     KeyAction,
-    delete_step,
     disabled_keys,
+    kind_of,
     plan_names,
+    search_inputs,
 )
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD, import_warnings
 from hsmctl.key.rules.left_behind import left_behind_warnings
@@ -61,7 +64,7 @@ from hsmctl.token.key_search import KeySearch, find_same_object
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_name import unique_label
 from hsmctl.token.rules.key_purpose import HALVES, USES
-from hsmctl.token.rules.key_record import deletion_record, key_of_inputs
+from hsmctl.token.rules.key_record import deletion_record, key_inputs, key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.whole_key import retired_certificates
@@ -69,14 +72,6 @@ from hsmctl.token.token_opener import permanent_identity
 
 _logger = logging.getLogger(__name__)
 LAST_UNWRAPPER_WAIVER = "--allow-last-unwrapper"
-
-
-@dataclass(frozen=True, kw_only=True)
-class _DeletionRoute(Inputs):
-    by_reference: bool = False
-    """Whether cloudhsm-cli deletes the key."""
-    through_host: bool = False
-    """Whether the library, if it deletes the key, runs on a client host."""
 
 
 class KeyDeletion(Service):
@@ -94,25 +89,23 @@ class KeyDeletion(Service):
 
         def find_more(search: KeySearch) -> None:
             find_chains(search, scope.names)
-            self._find_other_unwrapper(search)
+            self.find_other_unwrapper(search)
 
         found = self.use(ChangePlanning).select_keys(scope, choose, seconds, find_more)
         found, certificate_warnings = self.use(ForeignCertificates).spare(found, scope.names, seconds)
         replica, token, keys, selected = found
-        deletion_checks = list(self._deletion_checks(selected, keys, token.identity, waiver_reason))
+        deletion_checks = list(self.deletion_checks(selected, keys, token.identity, waiver_reason))
         name_for = plan_names(keys)
         sole_copies = self._sole_copies(scope, replica, selected, seconds)
-        steps = tuple(
-            delete_step(key, token, name_for(key), replica.name if key in sole_copies else "") for key in selected
-        )
-        cli_references = {name.reference for name in scope.names if name.twin or not name.uri.label}
-        steps = tuple(
-            step.with_inputs(_DeletionRoute(by_reference=ChangeInputs.of(step.inputs).reference in cli_references))
-            for step in steps
-        )
+        cli_references = {name.reference for name in scope.names if name.twin or not name.uri.label} - {""}
         reports = self.use(ChangePlanning).reports(replica, selected, seconds)
-        if reports and replica.is_implied:
-            steps = tuple(step.with_inputs(_DeletionRoute(through_host=True)) for step in steps)
+        through_host = bool(reports and replica.is_implied)
+        steps = tuple(
+            DeleteKey(by_reference=key.reference in cli_references, through_host=through_host).step_for(
+                key, token, name_for(key), replica.name if key in sole_copies else ""
+            )
+            for key in selected
+        )
         preconditions = list(owner_checks(reports, self.connection.logins.get(replica).user.lower()))
         halves = [key for key in selected if key.identity.object_class in HALVES]
         if replica.cluster_id:
@@ -141,21 +134,7 @@ class KeyDeletion(Service):
             f"delete {count_or_name(selected)}", scope, replica, steps, tuple(preconditions), warnings
         )
 
-    @property
-    def runners(self) -> Mapping[str, Runner]:
-        """The runner of the step."""
-        return {
-            KeyAction.DELETE_KEY: Runner(
-                run=self._delete,
-                look=self._results_if_deleted,
-                uses=token_uses,
-                impact=_deletion_impact,
-                to_finish=finish_by_sync_check,
-                checks=self._check_deletion_again,
-            ),
-        }
-
-    def _deletion_checks(
+    def deletion_checks(
         self, selected: Sequence[Key], keys: Sequence[Key], token_identity: str, waiver_reason: str
     ) -> Iterator[Precondition]:
         """Check that a key which can unwrap remains, and that each private or secret key was disabled for a week.
@@ -177,28 +156,12 @@ class KeyDeletion(Service):
                 )
             yield self._quarantine_precondition(key, name_for(key), disabled, disable_hint, waiver_reason)
 
-    def _find_other_unwrapper(self, search: KeySearch) -> None:
+    def find_other_unwrapper(self, search: KeySearch) -> None:
         """Extend a search that has found a key which can or could unwrap, to learn whether it is the only such key."""
         records = self.journal.summary().records_of("key-disabled")
         has_disabled_one = any("unwrap" in record["uses"].split() for record in records)
         if has_disabled_one or any("unwrap" in key.attributes for key in search.keys):
             search.find_one_more("unwrap")
-
-    def _check_deletion_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
-        cli_steps = [step for step in steps if _DeletionRoute.of(step.inputs).by_reference]
-        with self.use(PlannedTokens).open_step_token(steps[0], operation.found) as (replica, token):
-            search = KeySearch.for_token(token)
-            namesakes = search.find_again([key_of_inputs(step.inputs) for step in steps])
-            self._find_other_unwrapper(search)
-            token_identity = permanent_identity(replica, token)
-        library_keys = (key_of_inputs(step.inputs) for step in steps if not _DeletionRoute.of(step.inputs).by_reference)
-        planned = {(key.identity, key.material) for key in library_keys}
-        selected = [key for key in namesakes if (key.identity, key.material) in planned]
-        if cli_steps:
-            cli_keys = [key_of_inputs(step.inputs) for step in cli_steps]
-            reports = zip(cli_keys, self.use(ClusterKeys).reports(replica, cli_keys, seconds_left()), strict=True)
-            selected += (replace(key, attributes=as_key(report).attributes) for key, report in reports if report)
-        return self._deletion_checks(selected, search.keys, token_identity, waiver_reason="")
 
     def _sole_copies(self, scope: ChangeScope, replica: Replica, selected: Sequence[Key], seconds: float) -> set[Key]:
         """Return the selected keys that no other replica of the scope has.
@@ -287,13 +250,78 @@ class KeyDeletion(Service):
             waived=waiver_reason,
         )
 
-    def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        key = key_of_inputs(step.inputs)
+
+@dataclass(frozen=True, kw_only=True)
+class DeleteKey(Action[KeyDeletion]):
+    """Destroys one object. The object and its token add inputs."""
+
+    action = KeyAction.DELETE_KEY
+    effect = Effect.DESTROY
+
+    by_reference: bool = False
+    """Whether cloudhsm-cli deletes the key."""
+    through_host: bool = False
+    """Whether the library, if it deletes the key, runs on a client host."""
+
+    def step_for(self, key: Key, token: ChangedToken, name: str, only_on: str) -> Step:
+        """Return the step for this object.
+
+        Args:
+            only_on: The token or HSM to name in the step because it has the only copy; empty otherwise.
+        """
+        where = f" on {only_on}" if only_on else ""
+        return replace(
+            self.step(f"delete {key.identity.object_class} {name}{where}"),
+            inputs={**key_inputs(key), **token.inputs, **search_inputs(key), **self.stored()},
+            group=f"delete {kind_of(key)}{where}",
+            key_label=key.title,
+        )
+
+    @property
+    @override
+    def impact(self) -> Impact:
+        impact = Impact.FINAL | Impact.DELETES
+        if self.by_reference:
+            impact |= Impact.THROUGH_CLI
+        elif self.through_host:
+            impact |= Impact.THROUGH_LIBRARY
+        return impact
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        cli_steps = [step for step in steps if DeleteKey.of(step.inputs).by_reference]
+        with self.service.use(PlannedTokens).open_step_token(self.planned, operation.found) as (replica, token):
+            search = KeySearch.for_token(token)
+            namesakes = search.find_again([key_of_inputs(step.inputs) for step in steps])
+            self.service.find_other_unwrapper(search)
+            token_identity = permanent_identity(replica, token)
+        library_keys = (key_of_inputs(step.inputs) for step in steps if not DeleteKey.of(step.inputs).by_reference)
+        planned = {(key.identity, key.material) for key in library_keys}
+        selected = [key for key in namesakes if (key.identity, key.material) in planned]
+        if cli_steps:
+            cli_keys = [key_of_inputs(step.inputs) for step in cli_steps]
+            reports = zip(
+                cli_keys, self.service.use(ClusterKeys).reports(replica, cli_keys, seconds_left()), strict=True
+            )
+            selected += (replace(key, attributes=as_key(report).attributes) for key, report in reports if report)
+        return self.service.deletion_checks(selected, search.keys, token_identity, waiver_reason="")
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return token_uses(self.planned, results)
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return finish_by_sync_check(self.planned, plan)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        key = key_of_inputs(self.planned.inputs)
         yield f"deleting {key.title}"
         accepted = f"the token accepted the deletion of {key.title}"
-        if _DeletionRoute.of(step.inputs).by_reference:
-            replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
-            with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
+        if self.by_reference:
+            replica = self.service.use(PlannedTokens).replica(self.planned.inputs, results.get("cluster_id"))
+            with self.service.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
                 if not is_same_key(report_by_reference(session, key.reference), key):
                     why = f"since the plan was made, {key.reference} has been renamed or replaced"
                     raise Conflict(f"cannot delete {key.title}", why, PLAN_AGAIN)
@@ -301,25 +329,39 @@ class KeyDeletion(Service):
                 with after_change(accepted):
                     remains = bool(session.keys({"key-reference": key.reference})[0])
         else:
-            with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
+            with self.service.use(PlannedTokens).open_step_token(self.planned, results) as (replica, token):
                 token.objects.destroy(key)
                 with after_change(accepted):
                     remains = bool(find_same_object(token, key))
                 if key.identity.object_class is ObjectClass.CERTIFICATE:
-                    self.use(CertificateNotes).note_stored(replica, token, deleted=key)
+                    self.service.use(CertificateNotes).note_stored(replica, token, deleted=key)
         if remains:
             raise Conflict(
                 f"{key.title} was not deleted",
                 "the token accepted the deletion, but still lists it",
                 "see who owns it: " + Command("key list", cluster=SAME_CLUSTER, options={"--sharing": True}),
             )
-        self._record_deletion(step, replica)
+        self._record_deletion(replica)
         return {}
 
-    def _record_deletion(self, step: Step, replica: Replica) -> None:
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        """Also record a deletion that has happened, because the interruption may have come before its record."""
+        key = key_of_inputs(self.planned.inputs)
+        replica = self.service.use(PlannedTokens).replica(self.planned.inputs, results.get("cluster_id"))
+        if self.by_reference:
+            remains = any(self.service.use(ClusterKeys).reports(replica, [key], seconds_left()))
+        else:
+            remains = bool(self.service.use(ChangePlanning).find_same(self.planned, results, key))
+        if remains:
+            return None
+        self._record_deletion(replica)
+        return {}
+
+    def _record_deletion(self, replica: Replica) -> None:
         """Write to the journal, and to the history of the replica's cluster, that the step's object is deleted."""
-        key = key_of_inputs(step.inputs)
-        self.journal.append("key-deleted", deletion_record(key, replica))
+        key = key_of_inputs(self.planned.inputs)
+        self.service.journal.append("key-deleted", deletion_record(key, replica))
 
         # Picks the stored findings of sync checks that are about this key, which are marked as deleted by hsmctl.
         def is_deleted(finding: StoredFinding) -> bool:
@@ -330,23 +372,7 @@ class KeyDeletion(Service):
             return finding.key.label == text(key.identity.label)
 
         if cluster_id := replica.known_cluster_id:
-            remember_deletion(self.connection.history, cluster_id, self.clock.now(), is_deleted)
-
-    def _results_if_deleted(self, step: Step, results: StepResults) -> StepResults | None:
-        """Tell a resumed operation whether its deletion has happened: empty results if so, else None.
-
-        A deletion that has happened is recorded, because the interruption may have come before its record.
-        """
-        key = key_of_inputs(step.inputs)
-        replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
-        if _DeletionRoute.of(step.inputs).by_reference:
-            remains = any(self.use(ClusterKeys).reports(replica, [key], seconds_left()))
-        else:
-            remains = bool(self.use(ChangePlanning).find_same(step, results, key))
-        if remains:
-            return None
-        self._record_deletion(step, replica)
-        return {}
+            remember_deletion(self.service.connection.history, cluster_id, self.service.clock.now(), is_deleted)
 
 
 def _shared_keys_warning(reports: Sequence[ReportedKey | None]) -> str:
@@ -358,15 +384,6 @@ def _shared_keys_warning(reports: Sequence[ReportedKey | None]) -> str:
     return (
         f"applications that log in as {printable(list_names(users))} lose {pluralize(len(shared_keys), 'shared key')}"
     )
-
-
-def _deletion_impact(step: Step) -> Impact:
-    impact = Impact.FINAL | Impact.DELETES
-    if _DeletionRoute.of(step.inputs).by_reference:
-        impact |= Impact.THROUGH_CLI
-    elif _DeletionRoute.of(step.inputs).through_host:
-        impact |= Impact.THROUGH_LIBRARY
-    return impact
 
 
 def _count_unwrappers(keys: Sequence[Key]) -> int:

@@ -13,7 +13,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.plan import Plan
 from hsmctl.connection import Service
-from hsmctl.key.changing.attribute_step import AttributeSteps
+from hsmctl.key.changing.attribute_step import AttributeSteps, change_step
 from hsmctl.key.changing.planning import (
     ChangePlanning,
     ChangeScope,
@@ -24,7 +24,6 @@ from hsmctl.key.rules.change_steps import (
     DISABLING_RECORDS,
     ChangedToken,
     Disabled,
-    change_step,
     disabled_keys,
     plan_names,
 )

@@ -14,10 +14,13 @@ a *claim* in a step's inputs makes the step fail if an unrelated key has taken t
 
 from __future__ import annotations
 
+import json
 import secrets
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+
+from typing_extensions import override
 
 from hsmctl.agent.curves import X25519
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -25,17 +28,19 @@ from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
 from hsmctl.base.time_limit import seconds_left
-from hsmctl.change.operations import Reader, Runner, check_preconditions
+from hsmctl.change.operations import Reader, check_preconditions
 from hsmctl.change.rules.impact import Impact, finish_by_sync_check
-from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import find
-from hsmctl.key.changing.attribute_step import AttributeSteps, change_uses
+from hsmctl.key.changing.attribute_step import ChangeKey, change_uses
 from hsmctl.key.changing.disable_enable import KeyDisabling
+from hsmctl.key.changing.label_claim import ROTATABLE, ClaimStep, add_label_claim
 from hsmctl.key.changing.planning import ChangePlanning, ChangeScope
 from hsmctl.key.changing.set_rename import KeyAttributes, check_can_rename_to
+from hsmctl.key.changing.share import ShareKey
 from hsmctl.key.creating.excess_rights import restrict_to_spec
 from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.creating.labels import (
@@ -51,14 +56,12 @@ from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import (
     ChangeInputs,
     KeyAction,
+    NewKeyInputs,
     TokenInputs,
-    access_of_step,
     allows_duplicate,
     attributes_of_inputs,
-    create_step,
     identity_after,
     new_identities,
-    spec_of_inputs,
     with_label_checks,
 )
 from hsmctl.key.rules.cli_key_words import generate_words
@@ -97,7 +100,6 @@ _KINDS = {
     "EDWARDS": KeyKind.ED25519,
 }
 _MATCHING_PUBLIC_USE = {"sign": "verify", "decrypt": "encrypt", "unwrap": "wrap"}
-_ROTATABLE = (ObjectClass.SECRET, ObjectClass.PRIVATE)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,18 +113,8 @@ class _Access:
     warnings: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, kw_only=True)
-class _LabelClaim(Inputs):
-    """The label that a rotation gives its new key, and which keys may have it meanwhile."""
-
-    claimed_label: str = ""
-    """The label in hex; empty in steps that do not check it, and in the plans of earlier versions."""
-    allowed_ids: tuple[str, ...] = ()
-    """The ids, as `0x` and hex, of the new key and of the objects that had the label when the plan was made."""
-
-
 class KeyRotation(Service):
-    """Plans and runs rotations.
+    """Plans rotations.
 
     `scope.replicas` are the HSMs or tokens to try in turn, and `seconds` is the time limit for each reading of keys
     while the plan is made.
@@ -153,7 +145,7 @@ class KeyRotation(Service):
             Returns the replica, the step inputs that identify its token, the old key, the new key's specification, the
             objects with its labels, the old key's name for a later `key disable`, and whether keys can have a quorum.
             """
-            key = find_one(token, name, _ROTATABLE, replica.name)
+            key = find_one(token, name, ROTATABLE, replica.name)
             spec = replacement_spec(token, key, label)
             holders = KeySearch.for_token(token).find_labels(identity.label for identity in new_identities(spec))
             inputs = self.use(PlannedTokens).inputs(replica, token)
@@ -176,7 +168,7 @@ class KeyRotation(Service):
         if access.wanted.has_quorum:
             generate_words(spec, access.wanted)  # refuses a type or label that cloudhsm-cli is not given
         allowed_ids = [spec.key_id, *(holder.identity.key_id for holder in holders)]
-        create = _add_label_claim(create_step(spec, old_key, token_inputs, access.wanted), spec.label, allowed_ids)
+        create = add_label_claim(_create_step(spec, old_key, token_inputs, access.wanted), spec.label, allowed_ids)
         (create,) = with_label_checks([create], allow_duplicate=scope.allow_duplicate)
         (shared_identity,) = (identity for identity in identities if identity.object_class is not ObjectClass.PUBLIC)
         share_steps = [_share_step(shared_identity, user, token_inputs) for user in access.wanted.users]
@@ -237,7 +229,7 @@ class KeyRotation(Service):
 
         def read_old_labels(replica: Replica, token: Token) -> tuple[Replica, dict[Key, bytes], list[Key]]:
             """Return each old object's future label, and the objects with one of their present or future labels."""
-            key = find_one(token, name, _ROTATABLE, replica.name)
+            key = find_one(token, name, ROTATABLE, replica.name)
             if not key.identity.label:
                 raise UsageError(f"cannot rotate {key.title}", "it has no label for the new key to take", another_label)
             search = KeySearch.for_token(token)
@@ -266,7 +258,7 @@ class KeyRotation(Service):
         present_labels = {key.identity.object_class: key.identity.label for key in future_labels if key.identity.label}
         # The first entry is the private or secret key.
         old_identity = next(iter(future_labels)).identity
-        identities = new_identities(spec_of_inputs(create.inputs))
+        identities = new_identities(NewKeyInputs.of(create.inputs).spec)
         new_labels = {
             identity: present_labels.get(identity.object_class, old_identity.label) for identity in identities
         }
@@ -296,11 +288,11 @@ class KeyRotation(Service):
             "and its certificates do not fit the new key; during the last steps, the label finds both keys"
         )
         # Checked again after the new key has the label: of two rotations at once, at least one then sees the other.
-        allowed_ids = [*(holder.identity.key_id for holder in holders), spec_of_inputs(create.inputs).key_id]
+        allowed_ids = [*(holder.identity.key_id for holder in holders), NewKeyInputs.of(create.inputs).spec.key_id]
         retiring = [step for renaming in renamings for step in renaming.steps]
         phases = (rotation.steps, take_over, retiring)
         claiming_phases = [
-            (*(_add_label_claim(step, old_identity.label, allowed_ids) for step in phase[:1]), *phase[1:])
+            (*(add_label_claim(step, old_identity.label, allowed_ids) for step in phase[:1]), *phase[1:])
             for phase in phases
         ]
         return replace(
@@ -383,37 +375,6 @@ class KeyRotation(Service):
         )
 
     @property
-    def runners(self) -> Mapping[str, Runner]:
-        """The functions that perform each kind of step.
-
-        `before` is called when the step starts, and `run` makes the change. On resume, `look` returns the results of an
-        interrupted step, or None if it has not happened. `uses` names the tokens and settings that the step needs.
-        """
-        making = Runner(
-            run=self._create_key,
-            look=self._results_if_created,
-            before=self._check_claim,
-            uses=token_uses,
-            impact=Impact.NONE,
-            to_finish=finish_by_sync_check,
-        )
-        renaming = Runner(
-            run=self._rename,
-            look=self._results_if_renamed,
-            before=self._check_claim,
-            uses=change_uses,
-            impact=Impact.THROUGH_CLI,
-            to_finish=finish_by_sync_check,
-        )
-        changing = replace(self.use(AttributeSteps).runners[KeyAction.CHANGE_KEY], before=self._check_claim)
-        return {
-            KeyAction.MAKE_KEY: making,
-            KeyAction.MAKE_QUORUM_KEY: replace(making, impact=Impact.THROUGH_CLI, to_finish=None),
-            KeyAction.RENAME_NEW_KEY: renaming,
-            KeyAction.CHANGE_KEY: changing,
-        }
-
-    @property
     def readers(self) -> Mapping[str, Reader]:
         """The function that checks, before the old key is disabled, that all its users have the new one."""
         return {SAME_USERS: self._recheck_same_users}
@@ -432,66 +393,114 @@ class KeyRotation(Service):
             )
         return still_same_users(planned, old, new_keys[0])
 
-    def _check_claim(self, step: Step, results: StepResults) -> StepResults:
-        """Refuse to go on if another key has got the label that this rotation gives its new key."""
-        claim = _LabelClaim.of(step.inputs)
-        if not claim.claimed_label:
-            return {}
-        label = bytes.fromhex(claim.claimed_label)
-        with self.use(PlannedTokens).open_step_token(step, results) as (_, token):
-            holders = token.objects.find({"label": label})
-        for holder in holders:
-            if holder.identity.object_class in _ROTATABLE and _id_text(holder.identity.key_id) not in claim.allowed_ids:
-                why = f"{uri_of(holder.identity)} is new since this plan was made, as after another rotation"
-                listing = Command("key list", cluster=SAME_CLUSTER)
-                fix = "see which keys have the label, and abandon this operation if it is open: " + listing
-                raise Conflict(f"another key has got the label {text(label)}", why, fix)
-        return {}
 
-    def _create_key(self, step: Step, results: StepResults) -> Wait[StepResults]:
+@dataclass(frozen=True, kw_only=True)
+class MakeKey(ClaimStep):
+    """Creates the replacement of a key. Its token adds inputs."""
+
+    action = KeyAction.MAKE_KEY
+    impact = Impact.NONE
+
+    key: NewKeyInputs
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return token_uses(self.planned, results)
+
+    @override
+    def to_finish(self, plan: Plan) -> str | None:
+        return finish_by_sync_check(self.planned, plan)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Create the new key, yielding a progress text first. A key with a quorum is also shared here.
 
         The claim is checked again afterwards, to notice another rotation that has created a key at the same time.
         """
-        spec = spec_of_inputs(step.inputs)
+        spec = self.key.spec
         yield f"creating {text(spec.label)}"
-        with self.use(PlannedTokens).open_step_token(step, results) as (replica, _):
+        with self.service.use(PlannedTokens).open_step_token(self.planned, results) as (replica, _):
             replicas = [replica]
-        access = access_of_step(step)
-        created = self.use(NewKeys).generate(
-            replicas, spec, seconds=seconds_left(), access=access, allow_duplicate=allows_duplicate(step)
+        access = self._access
+        created = self.service.use(NewKeys).generate(
+            replicas, spec, seconds=seconds_left(), access=access, allow_duplicate=allows_duplicate(self.planned)
         )
         if access.has_quorum:
-            self.use(NewKeyAccess).share(replicas[0], created.keys[0], access)
+            self.service.use(NewKeyAccess).share(replicas[0], created.keys[0], access)
         try:
-            self._check_claim(step, results)
+            self._check_claim(results)
         except Conflict as error:  # the step has changed something, so it must not count as refused
             raise Partial(error.what, error.why, error.hint) from error
         return _creation_results(spec, created.keys)
 
-    def _results_if_created(self, step: Step, results: StepResults) -> StepResults | None:
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
         """Return the results of an interrupted creation if the key exists, or else None.
 
         An existing key has its rights checked and is recorded in the journal.
         """
-        spec = spec_of_inputs(step.inputs)
-        with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
+        spec = self.key.spec
+        with self.service.use(PlannedTokens).open_step_token(self.planned, results) as (replica, token):
             namesakes = token.objects.find({"id": spec.key_id})
             created = [key for key in namesakes if key.identity in new_identities(spec)]
             # Programs can have used the key since the operation was interrupted, so it is never deleted here.
             restricted = restrict_to_spec(token, created, spec, delete=False)
             if len(restricted) < len(new_identities(spec)):
                 return None
-        self._check_claim(step, results)
-        self.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
+        self._check_claim(results)
+        self.service.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
         return _creation_results(spec, restricted)
 
-    def _rename(self, step: Step, results: StepResults) -> Wait[StepResults]:
+    @property
+    def _access(self) -> KeyAccess:
+        return OWNER_ONLY
+
+
+@dataclass(frozen=True, kw_only=True)
+class MakeQuorumKey(MakeKey):
+    """Creates a replacement that has a quorum."""
+
+    action = KeyAction.MAKE_QUORUM_KEY
+    impact = Impact.THROUGH_CLI
+
+    shared_with: tuple[str, ...]
+    use_quorum: int
+    manage_quorum: int
+
+    @override
+    def to_finish(self, plan: Plan) -> None:
+        return None
+
+    @property
+    @override
+    def _access(self) -> KeyAccess:
+        return KeyAccess(users=self.shared_with, use_quorum=self.use_quorum, manage_quorum=self.manage_quorum)
+
+
+@dataclass(frozen=True, kw_only=True)
+class RenameNewKey(ClaimStep):
+    """Gives an object of the new key its final label. The object, its token and the label add inputs."""
+
+    action = KeyAction.RENAME_NEW_KEY
+    impact = Impact.THROUGH_CLI
+
+    change: ChangeInputs
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return change_uses(self.planned, results)
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return finish_by_sync_check(self.planned, plan)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Plan and run the renaming of the new key, whose fingerprint and reference were unknown until now."""
-        identity = key_of_inputs(step.inputs).identity
-        with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
-            self._check_still_free(step, replica, token)
-            bundle = ChangeInputs.of(step.inputs).bundle or ""
+        identity = key_of_inputs(self.planned.inputs).identity
+        with self.service.use(PlannedTokens).open_step_token(self.planned, results) as (replica, token):
+            self._check_still_free(replica, token)
+            bundle = self.change.bundle or ""
             cluster_id = replica.cluster_id or None
             names = [KeyName.parse(uri_of(identity))]
             scope = ChangeScope(
@@ -503,61 +512,78 @@ class KeyRotation(Service):
                 bundle=bundle,
                 allow_duplicate=True,  # the old key still has the label
             )
-        plan = self.use(KeyAttributes).plan_set(
+        plan = self.service.use(KeyAttributes).plan_set(
             scope,
             lambda keys: [key for key in keys if key.identity == identity],
-            attributes_of_inputs(step.inputs),
+            attributes_of_inputs(self.planned.inputs),
             seconds=seconds_left(),
         )
         check_preconditions(plan)
         warn_of_unchecked(plan.preconditions)
-        yield from self.use(AttributeSteps).runners[KeyAction.CHANGE_KEY].run(plan.steps[0], results)
-        return self._rename_results(step)
+        yield from ChangeKey.for_step(plan.steps[0], self.service).run(results)
+        return self._rename_results()
 
-    def _check_still_free(self, step: Step, replica: Replica, token: Token) -> None:
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        renamed = identity_after(key_of_inputs(self.planned.inputs).identity, attributes_of_inputs(self.planned.inputs))
+        with self.service.use(PlannedTokens).open_step_token(self.planned, results) as (_, token):
+            namesakes = token.objects.find({"label": renamed.label, "id": renamed.key_id})
+        if any(key.identity == renamed for key in namesakes):
+            return self._rename_results()
+        return None
+
+    def _check_still_free(self, replica: Replica, token: Token) -> None:
         """Refuse to move the label if the old key's future label has been taken, as after a long interruption."""
-        labels = [*map(bytes.fromhex, FreeLabelsInputs.of(step.inputs).free_labels)]
+        labels = [*map(bytes.fromhex, FreeLabelsInputs.of(self.planned.inputs).free_labels)]
         if not labels:
             return
         holders = KeySearch.for_token(token).find_labels(labels)
         retired = (Identity(ObjectClass.SECRET, b"", label) for label in labels)
-        taking_over = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
-        checks = self.use(LabelChecks).preconditions(replica, future_keys([*retired, taking_over]), holders)
+        taking_over = identity_after(
+            key_of_inputs(self.planned.inputs).identity, attributes_of_inputs(self.planned.inputs)
+        )
+        checks = self.service.use(LabelChecks).preconditions(replica, future_keys([*retired, taking_over]), holders)
         for check in checks:
             replace(check, fix="rename that key and resume the operation, or abandon it").check()
         warn_of_unchecked(checks)
 
-    def _results_if_renamed(self, step: Step, results: StepResults) -> StepResults | None:
-        """Return the results of an interrupted renaming if the object has its new label, or else None."""
-        renamed = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
-        with self.use(PlannedTokens).open_step_token(step, results) as (_, token):
-            namesakes = token.objects.find({"label": renamed.label, "id": renamed.key_id})
-        if any(key.identity == renamed for key in namesakes):
-            return self._rename_results(step)
-        return None
-
-    def _rename_results(self, step: Step) -> StepResults:
-        renamed = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
+    def _rename_results(self) -> StepResults:
+        renamed = identity_after(key_of_inputs(self.planned.inputs).identity, attributes_of_inputs(self.planned.inputs))
         if renamed.object_class is ObjectClass.PUBLIC:
             return {}
         return {"made": uri_of(renamed)}
+
+
+def _create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAccess) -> Step:
+    """Return a step that creates the replacement of a key; `token` are the inputs that identify its token."""
+    labels = text(spec.label)
+    if spec.public_label:
+        labels += f" and its public key {text(spec.public_label)}"
+    says = f"create {old.algorithm} {labels}, with the uses of {old.title}"
+    ability = f"; it {abilities(old.identity.object_class, old.attributes)}"
+    key_fields = NewKeyInputs(
+        kind=spec.kind,
+        size=spec.size,
+        label=spec.label.hex(),
+        id=spec.key_id.hex(),
+        extractable=str(spec.extractable),
+        attributes=json.dumps(spec.attributes),
+        public_label=spec.public_label.hex() or None,
+        constraints=json.dumps(spec.constraints) if spec.constraints else None,
+    )
+    making = MakeKey(key=key_fields)
+    if access.has_quorum:
+        says += f" and its quorum (use {access.use_quorum}, manage {access.manage_quorum})"
+        making = MakeQuorumKey(
+            key=key_fields, shared_with=access.users, use_quorum=access.use_quorum, manage_quorum=access.manage_quorum
+        )
+    return replace(making.step(says + ability), inputs={**making.stored(), **token})
 
 
 def _creation_results(spec: KeySpec, created: Iterable[Key]) -> StepResults:
     """Return the name of a new key, and what its secret or private half can do."""
     key = min(created, key=lambda half: half.identity.object_class is ObjectClass.PUBLIC)
     return {"made": uri_of(new_identities(spec)[0]), "uses": abilities(key.identity.object_class, key.attributes)}
-
-
-def _add_label_claim(step: Step, label: bytes, allowed_ids: Iterable[bytes]) -> Step:
-    """Return the step with the check that only keys with these ids have this label."""
-    claim = _LabelClaim(claimed_label=label.hex(), allowed_ids=tuple(map(_id_text, allowed_ids)))
-    return step.with_inputs(claim)
-
-
-def _id_text(key_id: bytes) -> str:
-    """Return an id as `0x` and hex, so that an empty id is not stored as an empty string."""
-    return f"0x{key_id.hex()}"
 
 
 def _check_has_use(old: Key, old_name: str) -> None:
@@ -607,14 +633,14 @@ def _name_to_type(token: Token, key: Key, name: KeyName) -> str:
 
 def _rename_step(create: Step, identity: Identity, label: bytes, bundle: str) -> Step:
     """Return a step that renames an object of the step `create`."""
+    renaming = RenameNewKey(change=ChangeInputs(bundle=bundle or None))
     inputs = {
         **key_inputs(Key(identity=identity, key_type="")),
         **TokenInputs.at(create.inputs).stored_as("on"),
-        **ChangeInputs(bundle=bundle or None).stored(),
+        **renaming.stored(),
         "set:label": label.hex(),
     }
-    says = f"rename {identity.object_class} {identity} to {text(label)}"
-    return Step(action=KeyAction.RENAME_NEW_KEY, says=says, inputs=inputs)
+    return replace(renaming.step(f"rename {identity.object_class} {identity} to {text(label)}"), inputs=inputs)
 
 
 def _same_users_precondition(old_reference: str, spec: KeySpec, token_inputs: Mapping[str, str]) -> Precondition:
@@ -630,11 +656,10 @@ def _same_users_precondition(old_reference: str, spec: KeySpec, token_inputs: Ma
 
 
 def _share_step(identity: Identity, user: str, token_inputs: Mapping[str, str]) -> Step:
-    return Step(
-        action=KeyAction.SHARE_KEY,
-        says=f"share {identity.object_class} {identity} with {user}",
-        inputs={**token_inputs, **ShareInputs.for_new_key(identity, user).stored()},
+    step = ShareKey(sharing=ShareInputs.for_new_key(identity, user)).step(
+        f"share {identity.object_class} {identity} with {user}"
     )
+    return replace(step, inputs={**token_inputs, **step.inputs})
 
 
 def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:

@@ -12,7 +12,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.connection import Service
 from hsmctl.host.rules.cli_word import cli_label
-from hsmctl.key.changing.attribute_step import AttributeSteps
+from hsmctl.key.changing.attribute_step import AttributeSteps, change_step
 from hsmctl.key.changing.foreign_certificates import ForeignCertificates
 from hsmctl.key.changing.planning import (
     ChangePlanning,
@@ -27,7 +27,6 @@ from hsmctl.key.finding.stored_chains import find_chains
 from hsmctl.key.rules.attribute_limits import differing_values
 from hsmctl.key.rules.change_steps import (
     attributes_of_half,
-    change_step,
     identity_after,
     plan_names,
     value_as_text,

@@ -7,16 +7,18 @@ user. A step collects quorum approvals if the key needs them, and then confirms 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
-from typing import TYPE_CHECKING
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, ClassVar
+
+from typing_extensions import override
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Partial, UsageError, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import pluralize, printable
 from hsmctl.base.time_limit import seconds_left
-from hsmctl.change.operations import Runner
-from hsmctl.change.rules.impact import Impact, finish_by_repeating
+from hsmctl.change.action import Action
+from hsmctl.change.rules.impact import REPEAT, Impact
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
@@ -95,7 +97,7 @@ class KeyShare(Service):
         preconditions = tuple(_sharing_checks(reports, owner, wanted, users))
         clashes = LabelClashes()
         if wanted.shared and all(check.met for check in preconditions):
-            clashes = self._label_clashes(scope.cluster_id, reports, wanted.users)
+            clashes = self.label_clashes(scope.cluster_id, reports, wanted.users)
         steps = tuple(_sharing_step(key, user, wanted, token.inputs) for user in wanted.users for key in reports)
         if len(shareable) == 1:
             what = shareable[0].title
@@ -108,87 +110,106 @@ class KeyShare(Service):
         is_redundant = all(is_as_wanted(key, user, shared=wanted.shared) for user in wanted.users for key in reports)
         return replace(plan, is_redundant=is_redundant)
 
-    def _label_clashes(self, cluster_id: str, keys: Sequence[ReportedKey], users: Sequence[str]) -> LabelClashes:
+    def label_clashes(self, cluster_id: str, keys: Sequence[ReportedKey], users: Sequence[str]) -> LabelClashes:
+        """Return which of the users have another key with the label of one of these."""
         labels = {user: {key.label for key in keys if user not in key.shared} for user in users}
         fix = "first rename one of the two: " + Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER)
         return self.use(SharedLabels).clashes(cluster_id, labels, fix)
 
-    @property
-    def runners(self) -> Mapping[str, Runner]:
-        """For each kind of step: the functions that run it and that tell, on resume, whether it has happened."""
-        runner = Runner(
-            run=self._change_sharing,
-            look=self._results_if_done,
-            uses=_step_uses,
-            impact=Impact.THROUGH_CLI,
-            to_finish=finish_by_repeating,
-            checks=self._check_again,
-        )
-        return {KeyAction.SHARE_KEY: runner, KeyAction.UNSHARE_KEY: runner}
 
-    def _check_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+@dataclass(frozen=True, kw_only=True)
+class _SharingChange(Action[KeyShare]):
+    """Changes whether one user can use one key. Its token adds inputs."""
+
+    impact = Impact.THROUGH_CLI
+    shared: ClassVar[bool]
+
+    sharing: ShareInputs
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
         """Check the users, the keys and their labels again. A key that the plan has created is the owner's alone."""
         changes = [ShareInputs.of(step.inputs) for step in steps]
         names = tuple(dict.fromkeys(change.with_user for change in changes))
-        wanted = SharingWanted(users=names, shared=steps[0].action == KeyAction.SHARE_KEY, bundle=changes[0].bundle)
+        wanted = SharingWanted(users=names, shared=self.shared, bundle=changes[0].bundle)
         references = {change.reference for change in changes if change.reference}
-        replica = self.use(PlannedTokens).replica(steps[0].inputs, operation.plan.cluster_id)
-        owner = self.connection.logins.get(replica).user.lower()
-        with self.use(ClusterKeys).session(replica, seconds_left()) as (console, session):
-            users = self.connection.for_advice(console.users(), replica.cluster_id)
+        replica = self.service.use(PlannedTokens).replica(self.planned.inputs, operation.plan.cluster_id)
+        owner = self.service.connection.logins.get(replica).user.lower()
+        with self.service.use(ClusterKeys).session(replica, seconds_left()) as (console, session):
+            users = self.service.connection.for_advice(console.users(), replica.cluster_id)
             if len(references) > MOST_SEARCHES:
                 reports = [report for report in session.keys()[0] if report.reference in references]
             else:
                 reports = [report_by_reference(session, reference) for reference in sorted(references)]
         yield from _sharing_checks(reports, owner, wanted, users)
         if wanted.shared:
-            yield from self._label_clashes(replica.cluster_id, reports, names).failures
+            yield from self.service.label_clashes(replica.cluster_id, reports, names).failures
 
-    def _change_sharing(self, step: Step, results: StepResults) -> Wait[StepResults]:
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return replace(token_uses(self.planned, results), files=(self.sharing.bundle,))
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return REPEAT
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Share or unshare one key with one user, after collecting any approvals.
 
         A quorum token is valid only in its session, so the session as a whole has no time limit.
         """
-        inputs = ShareInputs.of(step.inputs)
-        shared = step.action == KeyAction.SHARE_KEY
-        replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
-        login = self.connection.logins.get(replica)
+        replica = self.service.use(PlannedTokens).replica(self.planned.inputs, results.get("cluster_id"))
+        login = self.service.connection.logins.get(replica)
         yield f"logging in as {login.user}"
         with (
-            self.connection.console.open(replica.cluster_id) as console,
+            self.service.connection.console.open(replica.cluster_id) as console,
             console.login(login, Role.CRYPTO_USER) as session,
         ):
-            key = _report_for_step(session, inputs)
-            if is_as_wanted(key, inputs.with_user, shared=shared):
+            key = _report_for_step(session, self.sharing)
+            if is_as_wanted(key, self.sharing.with_user, shared=self.shared):
                 return {}
             request = ApprovalRequest(
                 cluster_id=replica.cluster_id,
                 service=KEY_MANAGEMENT,
-                says=step.says,
+                says=self.planned.says,
                 asked_by=login.user,
-                path=inputs.bundle,
+                path=self.sharing.bundle,
                 key_reference=key.reference,
             )
             needed = approvals(key.manage_quorum or 0)
             approvers = key_approvers(key, console.users())
-            approval = yield from self.use(Approvals).collect(session, request, needed, approvers)
-            change_sharing = session.share_key if shared else session.unshare_key
-            change_sharing(key.reference, inputs.with_user, approval)
-            with after_change(f"the sharing with {inputs.with_user} was changed"):
+            approval = yield from self.service.use(Approvals).collect(session, request, needed, approvers)
+            change_sharing = session.share_key if self.shared else session.unshare_key
+            change_sharing(key.reference, self.sharing.with_user, approval)
+            with after_change(f"the sharing with {self.sharing.with_user} was changed"):
                 changed_key = report_by_reference(session, key.reference)
-            if not is_as_wanted(changed_key, inputs.with_user, shared=shared):
-                raise Partial(step.says, "the change is not on every HSM", "run the command again")
+            if not is_as_wanted(changed_key, self.sharing.with_user, shared=self.shared):
+                raise Partial(self.planned.says, "the change is not on every HSM", "run the command again")
         return {}
 
-    def _results_if_done(self, step: Step, results: StepResults) -> StepResults | None:
-        """Return empty results if the key's sharing is already as the step wants it, or else None."""
-        inputs = ShareInputs.of(step.inputs)
-        replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
-        with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
-            key = _report_for_step(session, inputs)
-        if is_as_wanted(key, inputs.with_user, shared=step.action == KeyAction.SHARE_KEY):
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
+        replica = self.service.use(PlannedTokens).replica(self.planned.inputs, results.get("cluster_id"))
+        with self.service.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
+            key = _report_for_step(session, self.sharing)
+        if is_as_wanted(key, self.sharing.with_user, shared=self.shared):
             return {}
         return None
+
+
+class ShareKey(_SharingChange):
+    """Shares a key with a user."""
+
+    action = KeyAction.SHARE_KEY
+    shared = True
+
+
+class UnshareKey(_SharingChange):
+    """Stops sharing a key with a user."""
+
+    action = KeyAction.UNSHARE_KEY
+    shared = False
 
 
 def _sharing_checks(
@@ -201,18 +222,14 @@ def _sharing_checks(
 
 
 def _sharing_step(key: ReportedKey, user: str, wanted: SharingWanted, token: Mapping[str, str]) -> Step:
-    return Step(
-        action=KeyAction.SHARE_KEY if wanted.shared else KeyAction.UNSHARE_KEY,
-        says=f"{wanted.verb} {key.object_class} {printable(key.label)} ({key.reference}) with {user}",
-        inputs={**token, **ShareInputs(reference=key.reference, with_user=user, bundle=wanted.bundle).stored()},
+    kind = ShareKey if wanted.shared else UnshareKey
+    change = kind(sharing=ShareInputs(reference=key.reference, with_user=user, bundle=wanted.bundle))
+    return replace(
+        change.step(f"{wanted.verb} {key.object_class} {printable(key.label)} ({key.reference}) with {user}"),
+        inputs={**token, **change.stored()},
         group=f"{wanted.verb} {key.object_class} with {user}",
         key_label=printable(key.label) or key.reference,
     )
-
-
-def _step_uses(step: Step, results: StepResults) -> Uses:
-    """Return the token and the approval file that a step needs, so that a resumed operation can check them."""
-    return replace(token_uses(step, results), files=(ShareInputs.of(step.inputs).bundle,))
 
 
 def _report_for_step(session: CliSession, inputs: ShareInputs) -> ReportedKey:

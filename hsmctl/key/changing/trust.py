@@ -7,19 +7,21 @@ attributes of a key an admin can read.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+
+from typing_extensions import override
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Partial, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import seconds_left
-from hsmctl.change.operations import Runner
-from hsmctl.change.rules.impact import Impact, finish_by_repeating
-from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.action import Action
+from hsmctl.change.rules.impact import REPEAT, Impact
 from hsmctl.change.rules.operation import Operation, StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.connection import Service
@@ -40,35 +42,12 @@ TRUSTED = "trusted"
 _SYNC_CHECK = Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"})
 
 
-@dataclass(frozen=True, kw_only=True)
-class TrustInputs(Inputs):
-    """The inputs of the step: the key reference, and the new value of `trusted` as "true" or "false"."""
-
-    reference: str
-    value: str
-
-
 class KeyTrust(Service):
     """Plans and runs `key set KEY trusted=…` for a cluster.
 
     `scope.replicas` are the cluster's tokens or HSMs to try in turn, and `seconds` is the time limit for each reading
     of the key while the plan is made.
     """
-
-    @property
-    def runners(self) -> Mapping[str, Runner]:
-        """The function that runs the step; an interrupted step is simply run again."""
-        return {
-            KeyAction.TRUST_KEY: Runner(
-                self._set_trusted,
-                lambda _, __: None,
-                uses=_step_uses,
-                secrets=self.use(Admins).secrets,
-                impact=Impact.THROUGH_CLI,
-                to_finish=finish_by_repeating,
-                checks=self._check_key_again,
-            )
-        }
 
     def plan(
         self, scope: ChangeScope, choose: ChooseKeys, access: AdminAccess, *, is_trusted: bool, seconds: float
@@ -86,59 +65,80 @@ class KeyTrust(Service):
         if report is None:
             why = "cloudhsm-cli lists no key with its class, id and label, or several"
             raise Conflict(f"cannot change {key.title}", why, Command("key list", cluster=SAME_CLUSTER))
-        inputs = TrustInputs(reference=report.reference, value=str(is_trusted).lower())
+        trust = TrustKey(access=access, reference=report.reference, value=str(is_trusted).lower())
         manual_command = (
-            f"key set-attribute --filter key-reference={inputs.reference} --name {TRUSTED} --value {inputs.value}"
+            f"key set-attribute --filter key-reference={trust.reference} --name {TRUSTED} --value {trust.value}"
         )
         with self.connection.console.open(access.cluster_id, access.host) as console:
             login_obstacles = change_obstacles(console, access.admin, Role.ADMIN, [manual_command])
             login_obstacles += self.use(Admins).login_obstacles(access, console.users())
-        says = f"set trusted {inputs.value} of {key.identity.object_class} {key.title}, as {access.admin}"
-        step = access.step(KeyAction.TRUST_KEY, says, Effect.CHANGE, inputs)
-        step = replace(step, inputs={**token.inputs, **step.inputs})
+        says = f"set trusted {trust.value} of {key.identity.object_class} {key.title}, as {access.admin}"
+        step = replace(trust.step(says), inputs={**token.inputs, **trust.stored()})
         preconditions = (*_key_obstacles(key, report, is_trusted=is_trusted), *login_obstacles)
         warnings = tuple(_trust_warnings(key, is_trusted=is_trusted))
         return changes.make_plan(f"change {key.title}", scope, replica, (step,), preconditions, warnings)
 
-    def _check_key_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
-        inputs = TrustInputs.of(steps[0].inputs)
-        replica = self.use(PlannedTokens).replica(steps[0].inputs, operation.plan.cluster_id)
-        with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
-            report = report_by_reference(session, inputs.reference)
-        return _key_obstacles(as_key(report), report, is_trusted=inputs.value == "true")
 
-    def _set_trusted(self, step: Step, results: StepResults) -> Wait[StepResults]:
+@dataclass(frozen=True, kw_only=True)
+class TrustKey(Action[Service]):
+    """Sets `trusted` of one key as an admin. The key's token adds inputs."""
+
+    action = KeyAction.TRUST_KEY
+    impact = Impact.THROUGH_CLI
+    is_repeatable = True
+
+    access: AdminAccess
+    reference: str
+    value: str
+    """`true` or `false`."""
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        replica = self.service.use(PlannedTokens).replica(self.planned.inputs, operation.plan.cluster_id)
+        with self.service.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
+            report = report_by_reference(session, self.reference)
+        return _key_obstacles(as_key(report), report, is_trusted=self.value == "true")
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        """Return the settings that the step depends on: those of the admin and those of the key's token."""
+        for_admin = admin_uses(self.planned, results)
+        for_token = token_uses(self.planned, results)
+        return replace(
+            for_admin,
+            clients=(*for_admin.clients, *for_token.clients),
+            tokens=(*for_admin.tokens, *for_token.tokens),
+            settings=for_token.settings,
+        )
+
+    @override
+    def secrets(self, operation: Operation) -> Iterable[StepSecret]:
+        return self.service.use(Admins).login_secrets(self.access)
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return REPEAT
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Set the attribute, and read it back as the crypto user.
 
         Raises:
             Partial: an HSM still has the other value.
         """
-        inputs = TrustInputs.of(step.inputs)
-        replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+        replica = self.service.use(PlannedTokens).replica(self.planned.inputs, results.get("cluster_id"))
         # Log in as the step's admin and run the command; None means that no quorum of admins has to approve it.
-        yield from self.use(Admins).act(
-            step, None, lambda session, _: session.set_attribute(inputs.reference, TRUSTED, inputs.value)
+        yield from self.service.use(Admins).act(
+            self.planned, None, lambda session, _: session.set_attribute(self.reference, TRUSTED, self.value)
         )
         with (
-            after_change(f"{inputs.reference} was changed"),
-            self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session),
+            after_change(f"{self.reference} was changed"),
+            self.service.use(ClusterKeys).session(replica, seconds_left()) as (_console, session),
         ):
-            report = report_by_reference(session, inputs.reference)
-        if str(report.attributes.get(TRUSTED)).lower() != inputs.value or TRUSTED in report.differing:
+            report = report_by_reference(session, self.reference)
+        if str(report.attributes.get(TRUSTED)).lower() != self.value or TRUSTED in report.differing:
             raise Partial(f"trusted of {printable(report.label)}", "the new value is not on every HSM", _SYNC_CHECK)
         return {}
-
-
-def _step_uses(step: Step, results: StepResults) -> Uses:
-    """Return the settings that the step depends on: those of the admin and those of the key's token."""
-    for_admin = admin_uses(step, results)
-    for_token = token_uses(step, results)
-    return replace(
-        for_admin,
-        clients=(*for_admin.clients, *for_token.clients),
-        tokens=(*for_admin.tokens, *for_token.tokens),
-        settings=for_token.settings,
-    )
 
 
 def _key_obstacles(key: Key, report: ReportedKey, *, is_trusted: bool) -> Iterator[Precondition]:

@@ -17,19 +17,23 @@ import json
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
+from typing import ClassVar
+
+from typing_extensions import override
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, NotFound, Partial
 from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait
 from hsmctl.base.time_limit import seconds_left
-from hsmctl.change.operations import Runner
+from hsmctl.change.action import Action
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.interlock import BREAK_WAIVER
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
@@ -47,7 +51,14 @@ from hsmctl.key.finding.chain_warnings import copy_warnings
 from hsmctl.key.finding.public_keys import public_key_of
 from hsmctl.key.finding.stored_chains import StoredChains, certificates_of
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
-from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, allows_duplicate, plan_names, with_label_checks
+from hsmctl.key.rules.change_steps import (
+    KeyAction,
+    TokenInputs,
+    allows_duplicate,
+    kind_of,
+    plan_names,
+    with_label_checks,
+)
 from hsmctl.key.rules.copy_rules import (
     SECRET,
     CopyEnd,
@@ -60,7 +71,6 @@ from hsmctl.key.rules.copy_rules import (
     check_mechanisms,
     check_storage,
     check_token_takes,
-    copy_step,
     copy_template,
     only_related,
     possible_constraints,
@@ -81,7 +91,7 @@ from hsmctl.token.rules.key import CLASS_NUMBERS, Constraints, Identity, Key, Ob
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_pairs import other_halves
-from hsmctl.token.rules.key_record import key_of_inputs
+from hsmctl.token.rules.key_record import key_inputs, key_of_inputs
 from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.proof import NONCE_BYTES, verify_signatures
@@ -120,7 +130,7 @@ class _WrappedKey:
 
 
 class KeyCopy(Service):
-    """Plans and runs copies."""
+    """Plans copies."""
 
     def plan(
         self,
@@ -253,7 +263,7 @@ class KeyCopy(Service):
             if dry_run:
                 check_existing_copy(copies[0], template, has_value=True)
                 return None
-            is_same = self._compare(step, original).same
+            is_same = CopyKey.for_step(step, self).compare(original).same
         check_existing_copy(copies[0], template, has_value=bool(is_same))
         return True
 
@@ -269,29 +279,6 @@ class KeyCopy(Service):
         holders = [key for key in on_target if key.identity.label in labels and key.identity not in identities]
         fix = rename_advice(objects, holders, target)
         return self.use(LabelChecks).preconditions(target.replica, objects, holders, fix=fix)
-
-    def _check_label(self, step: Step, target: Replica, token: Token, original: Key) -> list[Key] | None:
-        """Raise Conflict if the copy's name has been taken since the plan was made."""
-        _check_name_unused(token, original, target)
-        return None if allows_duplicate(step) else self.use(LabelChecks).check_copy(target, token, original)
-
-    @property
-    def runners(self) -> Mapping[str, Runner]:
-        """The functions that run a copy step, and that tell on resume whether it has happened."""
-        return {
-            KeyAction.COPY_KEY: Runner(
-                run=self._copy_object,
-                look=self._results_if_copied,
-                uses=token_uses,
-                upgrade=with_serials,
-                impact=_copy_impact,
-                reasons={BREAK_WAIVER: "allow_break"},
-            )
-        }
-
-    @property
-    def _transport(self) -> TransportKeys:
-        return self.use(TransportKeys)
 
     def _read_end(
         self, end: CopyEnd, name: str, find: Callable[[KeySearch], object]
@@ -311,93 +298,115 @@ class KeyCopy(Service):
 
         return self.connection.token_opener.read([end.replica], seconds_left(), read_token)
 
-    def _copy_object(self, step: Step, results: StepResults) -> Wait[StepResults]:
+
+class CopyKey(Action[Service]):
+    """Copies one object. Its inputs are those of the object, of both ends, and `CopyRestrictions`."""
+
+    action = KeyAction.COPY_KEY
+    reasons: ClassVar = {BREAK_WAIVER: "allow_break"}
+
+    @classmethod
+    @override
+    def upgrade(cls, step: Step, plan: Plan, service: Service) -> Step:
+        return with_serials(step, plan)
+
+    @property
+    @override
+    def impact(self) -> Impact:
+        return Impact.FINAL if self.planned.effect is Effect.DESTROY else Impact.NONE
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return token_uses(self.planned, results)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Run one copy step. A copied secret that fails the comparison with its original is deleted."""
-        key = key_of_inputs(step.inputs)
+        key = key_of_inputs(self.planned.inputs)
         if key.identity.object_class not in SECRET:
-            yield f"creating {uri_of(key.identity)} on {TokenInputs.at(step.inputs, 'to').name}"
-            self._create_public(step, key)
+            yield f"creating {uri_of(key.identity)} on {TokenInputs.at(self.planned.inputs, 'to').name}"
+            self._create_public(key)
             return {}
-        original = yield from self._copy_secret(step, key)
+        original = yield from self._copy_secret(key)
         yield "checking that both sides hold the same key"
         with _after_unwrap(original):
-            comparison = self._compare(step, original)
+            comparison = self.compare(original)
         if comparison.same is not False:
             return _proof_results(results, original, comparison)
-        with self._open_token(step, "to") as (target, token):
+        with self._open_token("to") as (target, token):
             what = f"cannot copy {original.identity}"
             raise reject_new_key(
                 token, _find_one(token, original), what, "the copy has another key value", _list_hint(target)
             )
 
-    def _results_if_copied(self, step: Step, results: StepResults) -> StepResults | None:
+    @override
+    def look(self, results: StepResults) -> StepResults | None:
         """Return the results of an interrupted copy step if the copy exists, or None if it must be repeated.
 
         Somebody else may have created the object on the target in the meantime. It is therefore changed only if nothing
         shows it to be another key, and deleted only if it is known to be the same key.
         """
-        key = key_of_inputs(step.inputs)
+        key = key_of_inputs(self.planned.inputs)
         for end in ("from", "to"):
-            with self._open_token(step, end) as (replica, token):
-                self._transport.delete_leftovers(replica, token, copy_to=_target_of(step))
-        with self._open_token(step, "to") as (target, token):
+            with self._open_token(end) as (replica, token):
+                self._transport.delete_leftovers(replica, token, copy_to=_target_of(self.planned))
+        with self._open_token("to") as (target, token):
             if not token.objects.find(_search_attributes(key)):
                 return None
             copy = _find_one(token, key)
-        with self._open_token(step, "from") as (source, token):
+        with self._open_token("from") as (source, token):
             original = _find_unchanged(token, key, source)
         fingerprints_agree = same_fingerprint(original, copy)
         is_secret = key.identity.object_class in SECRET
         comparison = _ChallengeResult(same=None)
         if is_secret:
-            comparison = self._compare(step, original)
+            comparison = self.compare(original)
         if fingerprints_agree is False or comparison.same is False:
             why = f"{target.name} has an object with the same class, id and label, but another value"
             raise Conflict(f"cannot copy {key.identity}", why, _list_hint(target))
-        with self._open_token(step, "to") as (target, token):
-            check_copy(token, step, original, copy, delete=bool(fingerprints_agree or comparison.same))
+        with self._open_token("to") as (target, token):
+            check_copy(token, self.planned, original, copy, delete=bool(fingerprints_agree or comparison.same))
         if is_secret:
             return _proof_results(results, original, comparison)
         return {}
 
-    def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
+    def _copy_secret(self, key: Key) -> Wait[Key]:
         """Copy one private or secret key, and return it as the source lists it.
 
         The wrap and the unwrap are tried at most twice: with the OAEP hash that the two tokens are expected to support,
         and with SHA-1 if the target could not unwrap that. The target's temporary key pair is deleted in either case.
         """
         with ExitStack() as later_errors, self._transport.reserve_name() as name:
-            with self._open_token(step, "to") as (target, token):
+            with self._open_token("to") as (target, token):
                 self._transport.delete_leftovers(target, token)
-                self._transport.begin(target, token, name, copy_to=_target_of(step))
+                self._transport.begin(target, token, name, copy_to=_target_of(self.planned))
             try:
                 yield f"{target.name} generates a temporary key pair"
-                with self._open_token(step, "to") as (target, token):
+                with self._open_token("to") as (target, token):
                     public_numbers = self._transport.create_key_pair(token, name)
                     target_facts = token.objects.describe()
                 for forced_hash in ("", _FALLBACK_OAEP_HASH):
-                    yield f"{TokenInputs.at(step.inputs, 'from').name} wraps {uri_of(key.identity)}"
-                    with self._open_token(step, "from") as (source, token):
+                    yield f"{TokenInputs.at(self.planned.inputs, 'from').name} wraps {uri_of(key.identity)}"
+                    with self._open_token("from") as (source, token):
                         source_facts = token.objects.describe()
-                        _check_earlier_plan(step, source_facts, target_facts)
+                        _check_earlier_plan(self.planned, source_facts, target_facts)
                         wrapped = self._wrap(
                             source,
                             token,
-                            step,
                             public_numbers,
                             target_facts,
                             forced_hash or oaep_hash(source_facts, target_facts),
                         )
                     yield f"{target.name} unwraps it"
-                    with self._open_token(step, "to") as (target, token):
-                        earlier = self._check_label(step, target, token, wrapped.original)
-                        if copy := self._unwrap(token, step, name, wrapped):
+                    with self._open_token("to") as (target, token):
+                        earlier = self._check_label(target, token, wrapped.original)
+                        if copy := self._unwrap(token, name, wrapped):
                             read_back(target, token, [copy], earlier)
                             later_errors.enter_context(_after_unwrap(key))
                             break
                     yield f"{target.name} could not unwrap RSA-OAEP with SHA-256; trying SHA-1"
             finally:
-                with self._open_token(step, "to") as (target, token):
+                with self._open_token("to") as (target, token):
                     self._transport.end(target, token, name)
         return wrapped.original
 
@@ -405,7 +414,6 @@ class KeyCopy(Service):
         self,
         source: Replica,
         token: Token,
-        step: Step,
         public_numbers: dict[str, bytes],
         target_facts: TokenFacts,
         hash_name: str,
@@ -413,11 +421,11 @@ class KeyCopy(Service):
         """Wrap the key with a new AES key, and that key with the target's public key; delete both afterwards."""
         self._transport.delete_leftovers(source, token)
         source_facts = token.objects.describe()
-        original = _find_unchanged(token, key_of_inputs(step.inputs), source)
+        original = _find_unchanged(token, key_of_inputs(self.planned.inputs), source)
         point = {}
         if target_facts.is_nss:
             point = _point_for_nss(token, original)
-        with self._transport.temporary(source, token, copy_to=_target_of(step)) as name:
+        with self._transport.temporary(source, token, copy_to=_target_of(self.planned)) as name:
             aes_key = self._transport.create_aes_key(token, name)
             # Class 2 is a public key, and key type 0 is RSA.
             public: dict[str, Value] = {"class": 2, "key_type": 0, "label": name.label, "id": name.key_id, "wrap": True}
@@ -426,7 +434,7 @@ class KeyCopy(Service):
             data = token.uses.wrap(aes_key, original, aes_key_wrap(source_facts)).data
             return _WrappedKey(sealed, data, original, hash_name, point)
 
-    def _unwrap(self, token: Token, step: Step, name: TransportName, wrapped: _WrappedKey) -> Key | None:
+    def _unwrap(self, token: Token, name: TransportName, wrapped: _WrappedKey) -> Key | None:
         """Unwrap the key with its original attributes, and delete a copy that differs from the original.
 
         Return None if the target could not unwrap the AES key and another OAEP hash should be tried.
@@ -440,23 +448,23 @@ class KeyCopy(Service):
                 raise
             return None
         unwrap = partial(token.uses.unwrap, aes_key, wrapped.data, aes_key_wrap(facts))
-        return create_copy(token, step, original, wrapped.public, unwrap)
+        return create_copy(token, self.planned, original, wrapped.public, unwrap)
 
-    def _create_public(self, step: Step, key: Key) -> None:
+    def _create_public(self, key: Key) -> None:
         """Copy a public key or certificate by creating it on the target from its values."""
-        with self._open_token(step, "from") as (source, token):
+        with self._open_token("from") as (source, token):
             original = _find_unchanged(token, key, source)
             values = token.objects.values(original)
         with (
-            self._open_token(step, "to") as (target, token),
+            self._open_token("to") as (target, token),
             explain_certificate_storage(target, token, key.identity.object_class),
         ):
-            self._check_label(step, target, token, original)
-            create_copy(token, step, original, values, token.objects.create)
+            self._check_label(target, token, original)
+            create_copy(token, self.planned, original, values, token.objects.create)
             if key.identity.object_class is ObjectClass.CERTIFICATE:
-                self.use(CertificateNotes).note_stored(target, token)
+                self.service.use(CertificateNotes).note_stored(target, token)
 
-    def _compare(self, step: Step, original: Key) -> _ChallengeResult:
+    def compare(self, original: Key) -> _ChallengeResult:
         """Give the original and the copy the same random challenge, and compare their answers.
 
         Each token uses its key on the challenge, and returns a *proof*: a digest of the output, or an ECDSA signature.
@@ -471,7 +479,7 @@ class KeyCopy(Service):
         nonce = secrets.token_bytes(NONCE_BYTES)
         readings = []
         for end in ("from", "to"):
-            with self._open_token(step, end) as (replica, token):
+            with self._open_token(end) as (replica, token):
                 if len(token.objects.find(_search_attributes(original))) > 1:
                     return _ChallengeResult(same=None, why_not="a challenge would also use other keys of its name")
                 proved = token.prove(nonce, {original.identity}, among=_identities_for_proof(token, original))
@@ -486,10 +494,41 @@ class KeyCopy(Service):
             return _ChallengeResult(same=None, why_not=why_not)
         return _ChallengeResult(same=source.value == target.value)
 
-    def _open_token(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
-        return self.use(PlannedTokens).open_token(
-            step.inputs, TokenInputs.at(step.inputs, end).cluster, seconds_left(), end
+    def _check_label(self, target: Replica, token: Token, original: Key) -> list[Key] | None:
+        """Raise Conflict if the copy's name has been taken since the plan was made."""
+        _check_name_unused(token, original, target)
+        return (
+            None
+            if allows_duplicate(self.planned)
+            else self.service.use(LabelChecks).check_copy(target, token, original)
         )
+
+    def _open_token(self, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
+        return self.service.use(PlannedTokens).open_token(
+            self.planned.inputs, TokenInputs.at(self.planned.inputs, end).cluster, seconds_left(), end
+        )
+
+    @property
+    def _transport(self) -> TransportKeys:
+        return self.service.use(TransportKeys)
+
+
+def copy_step(key: Key, name: str, source: CopyEnd, target: CopyEnd, tokens: Mapping[str, str]) -> Step:
+    """Return a step that copies one object; `tokens` are the inputs that identify both ends."""
+    source_inputs = TokenInputs(name=source.replica.name, cluster=source.cluster_id or "")
+    target_inputs = TokenInputs(name=target.replica.name, cluster=target.cluster_id or "")
+    ends = source_inputs.stored_as("from") | target_inputs.stored_as("to")
+    route = f"from {source.replica.name} to {target.replica.name}"
+    secret = key.identity.object_class in SECRET
+    # Exporting a key cannot be undone, so this step needs the same confirmation as a deletion.
+    effect = Effect.DESTROY if secret else Effect.CHANGE
+    return replace(
+        CopyKey().step(f"copy {key.identity.object_class} {name} {route}"),
+        effect=effect,
+        inputs={**key_inputs(key), **ends, **tokens},
+        group=f"copy {kind_of(key)} {route}",
+        key_label=str(key.identity),
+    )
 
 
 def _not_copied_warnings(
@@ -537,10 +576,6 @@ def _after_unwrap(key: Key) -> Iterator[None]:
         if isinstance(error, DeviceError) and error.is_cut_off:
             raise
         raise Partial(f"{key.identity} was copied, but not compared", str(error), error.hint) from error
-
-
-def _copy_impact(step: Step) -> Impact:
-    return Impact.FINAL if step.effect is Effect.DESTROY else Impact.NONE
 
 
 def _identities_for_proof(token: Token, key: Key) -> set[Identity]:

@@ -15,7 +15,9 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ClassVar
+
+from typing_extensions import override
 
 from hsmctl.base.command import SAME_CLUSTER, Advice, Command, parts_of
 from hsmctl.base.errors import Conflict, NotFound, Partial, UsageError
@@ -23,7 +25,7 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import list_names, pluralize
-from hsmctl.change.operations import Runner
+from hsmctl.change.action import Action
 from hsmctl.change.rules.impact import REPEAT, Impact, finish_by_sync_check
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER
@@ -122,13 +124,13 @@ class KeyReplication(Service):
             raise UsageError(
                 "cannot replicate", f"--from and --to both mean {route.source}", Command("cluster list", cluster=None)
             )
-        source = self._read_cluster(route, route.source, partial(_read_named, names))
+        source = self.read_cluster(route, route.source, partial(_read_named, names))
         read_clone: _ReadKeys = _read_all
         if names:
             labels = {key.label.encode(errors="surrogateescape") for key in source.keys.values()}
             read_clone = partial(_read_by_reference_or_label, tuple(source.keys), labels)
-        clone = self._read_cluster(route, route.clone, read_clone)
-        user = self._crypto_user_login(route, route.source).user.lower()
+        clone = self.read_cluster(route, route.clone, read_clone)
+        user = self.crypto_user_login(route, route.source).user.lower()
         visible = list(source.keys.values())
         selected = visible
         if choose:
@@ -140,7 +142,7 @@ class KeyReplication(Service):
         lacking = [key for key in selected if not rules.is_replicated(key, clone)]
         if names and clone.keys.keys() - source.keys.keys():  # the source may have those under other labels
             references = {*source.keys, *clone.keys}
-            source = self._read_cluster(route, route.source, partial(_read_by_reference_or_label, references, ()))
+            source = self.read_cluster(route, route.source, partial(_read_by_reference_or_label, references, ()))
         # A failed precondition for each key that cannot be replicated, by key reference.
         blocked = rules.obstacles(lacking, source, clone, allow_duplicate=bool(route.allow_duplicate))
         keys = [key for key in lacking if key.reference not in blocked]
@@ -157,11 +159,11 @@ class KeyReplication(Service):
             preconditions += blocked.values()
         else:
             warnings = _left_out_warnings(blocked, source, user)
-        preconditions += self._label_failures(route, keys, source, tuple(clone.keys.values()))
+        preconditions += self.label_failures(route, keys, source, tuple(clone.keys.values()))
         preconditions += rules.check_users(needed_users, source, clone)
         if missing_users or foreign_keys:
             for content in (source, clone):
-                has_key = bool(self._admin_access(route, content.cluster_id).admin_key)
+                has_key = bool(self.admin_access(route, content.cluster_id).admin_key)
                 preconditions.append(rules.check_admin(route.admin, content, has_key=has_key))
         if lacking:
             title = f"replicate {pluralize(len(keys), 'key')} to {route.clone}"
@@ -183,33 +185,7 @@ class KeyReplication(Service):
             warnings=tuple(warnings),
         )
 
-    @property
-    def runners(self) -> Mapping[str, Runner]:
-        """The functions that run each kind of step, by the step's action.
-
-        `look` is asked whether an interrupted step has happened. It always returns None, for no, so the step runs
-        again.
-        """
-        runs = {
-            CloneAction.REPLICATE_USERS: self._replicate_users,
-            CloneAction.REPLICATE_KEYS: self._replicate_keys,
-            CloneAction.COMPARE_CLONE: self._compare,
-        }
-        return {
-            action: Runner(
-                run=run,
-                look=lambda _, __: None,
-                uses=self._uses,
-                secrets=self._secrets,
-                impact=_impact,
-                to_finish=_finish_replication,
-                checks=self._check_again,
-                reasons={DISCONNECTED_WAIVER: "allow_disconnected"},
-            )
-            for action, run in runs.items()
-        }
-
-    def _label_failures(
+    def label_failures(
         self, route: Replication, keys: Sequence[ReportedKey], source: ClusterContent, on_clone: Sequence[ReportedKey]
     ) -> tuple[Precondition, ...]:
         """Return a failed precondition for each label of `keys` that a partly missing key of the clone already has.
@@ -223,143 +199,15 @@ class KeyReplication(Service):
             return ()
         return self.use(LabelChecks).for_replicating(route.clone, keys, on_clone, source.keys)
 
-    def _check_again(self, _: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
-        """Check both clusters again for the keys that are still to be replicated."""
-        steps = [record.step for record in operation.left if record.step.action == CloneAction.REPLICATE_KEYS]
-        if not steps:
-            return
-        routes = [Replication.of(step.inputs) for step in steps]
-        route = routes[0]
-        references = [reference for batch in routes for reference in batch.items]
-        labels = {bytes.fromhex(label) for batch in routes for label in batch.labels or ()}
-        read_keys = partial(_read_by_reference_or_label, references, labels)
-        source = self._read_cluster(route, route.source, read_keys)
-        clone = self._read_cluster(route, route.clone, read_keys)
-        keys = (source.keys[reference] for reference in references if reference in source.keys)
-        lacking = [key for key in keys if not rules.is_replicated(key, clone)]
-        yield from rules.check_clusters(source, clone)
-        yield from self._label_failures(route, lacking, source, tuple(clone.keys.values()))
-        yield from rules.obstacles(lacking, source, clone, allow_duplicate=bool(route.allow_duplicate)).values()
-
-    def _uses(self, step: Step, _: StepResults) -> Uses:
-        """Return the settings that a step depends on, which must not change before it is resumed."""
-        route = Replication.of(step.inputs)
-        tokens = tuple(entry.name for entry in self.context.tokens if entry.cluster in (route.source, route.clone))
-        return Uses(clients=(route.host,), tokens=tokens, settings=("user",))
-
-    def _secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
-        """Yield the step's password for each cluster, so that the terminal UI can ask for it beforehand.
-
-        `read` gets the password, and `test` tries it with one login.
-        """
-        route = Replication.of(step.inputs)
-        role = Role.ADMIN if route.admin else Role.CRYPTO_USER
-        login_to = self._admin_login if route.admin else self._crypto_user_login
-
-        def log_in(cluster_id: str) -> None:
-            with (
-                self._open_console(route, cluster_id) as console,
-                console.login(login_to(route, cluster_id), role, self._mfa_key(route, cluster_id, console)),
-            ):
-                pass
-
-        for cluster_id in (route.source, route.clone):
-            yield StepSecret(read=partial(login_to, route, cluster_id), test=partial(log_in, cluster_id))
-            if route.admin and (access := self._admin_access(route, cluster_id)).admin_key:
-                yield self.use(Admins).mfa_secret(access)
-
-    def _replicate_users(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Run a step that replicates the users in `items`, except those that every HSM of the clone has."""
-        route = Replication.of(step.inputs)
-        with self._open_console(route, route.clone) as console:
-            on_clone = {user.name for user in console.users() if user.coverage == FULL}
-        if missing := [name for name in route.items if name not in on_clone]:
-            with self._log_in_to_both(route) as session:
-                for name in missing:
-                    yield f"replicating {name}"
-                    session.replicate_user(name, route.source, route.clone)
-        return {"users": ", ".join(route.items)}
-
-    def _replicate_keys(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Run a step that replicates a batch of keys, except those that every HSM of the clone has.
-
-        The clone may have changed since the plan was made, so it is first searched for the keys and their labels.
-        """
-        route = Replication.of(step.inputs)
-        labels = {*map(bytes.fromhex, route.labels or ())}
-        clone = self._read_cluster(route, route.clone, partial(_read_by_reference_or_label, route.items, labels))
-        on_clone = clone.keys
-        if on_clone:
-            references = {*route.items, *on_clone}
-            source = self._read_cluster(route, route.source, partial(_read_by_reference_or_label, references, ()))
-            keys = [source.keys[name] for name in route.items if name in source.keys]
-            blocked = rules.obstacles(keys, source, clone, allow_duplicate=bool(route.allow_duplicate))
-            for failure in (*self._label_failures(route, keys, source, tuple(on_clone.values())), *blocked.values()):
-                failure.check()
-        if missing := [name for name in route.items if name not in on_clone or on_clone[name].coverage != FULL]:
-            with self._log_in_to_both(route) as session:
-                for reference in missing:
-                    yield f"replicating {reference}"
-                    try:
-                        session.replicate_key(reference, route.source, route.clone)
-                    except Partial as error:
-                        self._raise_if_conflict(route, reference, error)
-                        raise
-        return {}
-
-    def _raise_if_conflict(self, route: Replication, reference: str, error: Partial) -> None:
-        """Explain a failed `key replicate` if every HSM is connected, because repeating it then cannot help.
-
-        cloudhsm-cli has one message for an outage and for a key-reference that the clone has given to another key. The
-        plan cannot see such a key if it is another user's.
-        """
-        clone = self._read_cluster(route, route.clone, partial(_read_by_reference_or_label, [reference], ()))
-        if rules.check_reached(clone).holds and not clone.keys:
-            why = "every HSM answers, so a key of another crypto user probably has this key-reference there"
-            show = Command("key show", reference, cluster=route.clone)
-            fix = "abandon the operation, and copy the other keys by name; to see whose key it is: " + show
-            raise Partial(f"{route.clone} refused the key {reference}", why, fix) from error
-
-    def _compare(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Read the replicated keys from both clusters again.
-
-        Raises:
-            Partial: A key is not on every HSM of the clone as it is on the source.
-        """
-        route = Replication.of(step.inputs)
-        yield "listing the keys of both clusters"
-        read_items = partial(_read_by_reference_or_label, route.items, ())
-        source = self._read_cluster(route, route.source, read_items)
-        clone = self._read_cluster(route, route.clone, read_items)
-        if not route.allow_disconnected:
-            rules.check_reached(clone).check()
-        keys = [source.keys[name] for name in route.items if name in source.keys]
-        if differing := [key_name(key) for key in keys if not rules.is_replicated(key, clone)]:
-            why = f"missing on an HSM or different: {list_names(differing)}"
-            raise Partial(f"{route.clone} is not in sync", why, "abandon this operation and run key copy again")
-        with_check_value = sum(bool(key.check_value and clone.keys[key.reference].check_value) for key in keys)
-        hsms = pluralize(clone.connected, "HSM")
-        results = {
-            "replicated": f"{pluralize(len(keys), 'key')} on {hsms} of {route.clone} (reported)",
-            "compared": f"references, attributes and sharing of all keys; check values of {with_check_value:,}",
-        }
-        # `sync diff` needs a token for each cluster: a lab's HSMs (`hsms_are_tokens`), or entries in the settings.
-        readable = self.context.conveniences.hsms_are_tokens or {route.source, route.clone} <= {
-            entry.cluster for entry in self.context.tokens
-        }
-        if readable:
-            results["next"] = Command("sync diff", route.source, route.clone, cluster=None)
-        return results
-
-    def _read_cluster(self, route: Replication, cluster_id: str, read_keys: _ReadKeys) -> ClusterContent:
+    def read_cluster(self, route: Replication, cluster_id: str, read_keys: _ReadKeys) -> ClusterContent:
         """Read a cluster's users, the approvals that a change of users needs, and the keys that `read_keys` lists.
 
         Keys are listed as the crypto user, so a clone that still lacks this user gives none. Session keys, whose
         `token` is false, are dropped.
         """
         cluster = self.account.find_in_any_region(cluster_id)
-        login = self._crypto_user_login(route, cluster_id)
-        with self._open_console(route, cluster_id) as console:
+        login = self.crypto_user_login(route, cluster_id)
+        with self.open_console(route, cluster_id) as console:
             users = {user.name: user for user in console.users()}
             keys: Sequence[ReportedKey] = ()
             if cluster_id == route.source or login.user.lower() in users:
@@ -374,32 +222,34 @@ class KeyReplication(Service):
                 keys={key.reference: key for key in keys if key.token},
             )
 
-    def _open_console(self, route: Replication, cluster_id: str) -> AbstractContextManager[CliConsole]:
+    def open_console(self, route: Replication, cluster_id: str) -> AbstractContextManager[CliConsole]:
+        """Open cloudhsm-cli for one of the two clusters."""
         return self.connection.console.open(cluster_id, route.host)
 
     @contextmanager
-    def _log_in_to_both(self, route: Replication) -> Iterator[CliSession]:
+    def log_in_to_both(self, route: Replication) -> Iterator[CliSession]:
         """Open a session that is logged in to both clusters. The passwords can differ."""
         role = Role.ADMIN if route.admin else Role.CRYPTO_USER
-        login_to = self._admin_login if route.admin else self._crypto_user_login
+        login_to = self.admin_login if route.admin else self.crypto_user_login
         source_login = login_to(route, route.source)
         clone_login = login_to(route, route.clone)
         with (
-            self._open_console(route, route.source) as source,
-            self._open_console(route, route.clone) as clone,
-            source.login(source_login, role, self._mfa_key(route, route.source, source)) as session,
+            self.open_console(route, route.source) as source,
+            self.open_console(route, route.clone) as clone,
+            source.login(source_login, role, self.mfa_key(route, route.source, source)) as session,
         ):
-            clone.join(session, clone_login, role, self._mfa_key(route, route.clone, clone))
+            clone.join(session, clone_login, role, self.mfa_key(route, route.clone, clone))
             yield session
 
-    def _admin_access(self, route: Replication, cluster_id: str) -> AdminAccess:
+    def admin_access(self, route: Replication, cluster_id: str) -> AdminAccess:
+        """Return how the admin logs in to one of the two clusters."""
         return self.use(Admins).default_access(cluster_id, route.host, route.admin)
 
-    def _mfa_key(self, route: Replication, cluster_id: str, console: CliConsole) -> SigningKey | None:
+    def mfa_key(self, route: Replication, cluster_id: str, console: CliConsole) -> SigningKey | None:
         """Return the key for the login to one cluster; None for the crypto user, and for an admin without MFA."""
-        return self.use(Admins).mfa_key(self._admin_access(route, cluster_id), console)
+        return self.use(Admins).mfa_key(self.admin_access(route, cluster_id), console)
 
-    def _admin_login(self, route: Replication, cluster_id: str) -> Login:
+    def admin_login(self, route: Replication, cluster_id: str) -> Login:
         """Return the admin's login to one of the two clusters.
 
         The settings can name a source of the admin's password, such as a file or a secret. It is used only if the two
@@ -415,7 +265,7 @@ class KeyReplication(Service):
             route.admin, self.connection.logins.secret_for_change(Prompt(PromptKind.PASSWORD, owner), cluster_id)
         )
 
-    def _crypto_user_login(self, route: Replication, cluster_id: str) -> Login:
+    def crypto_user_login(self, route: Replication, cluster_id: str) -> Login:
         """Return the login of the source's crypto user for the cluster `cluster_id`, which is the source or the clone.
 
         The password is this cluster's own if it has one for that user. If it has none, the source's token entry is
@@ -445,15 +295,182 @@ class KeyReplication(Service):
         return context.user == user and context.password != self.connection.context_of(route.source).password
 
 
-def _impact(step: Step) -> Impact:
-    return Impact.NONE if step.effect is Effect.WAIT else Impact.THROUGH_CLI
+@dataclass(frozen=True, kw_only=True)
+class _ReplicationStep(Action[KeyReplication]):
+    """A step of a replication."""
+
+    impact = Impact.THROUGH_CLI
+    is_repeatable = True
+    reasons: ClassVar = {DISCONNECTED_WAIVER: "allow_disconnected"}
+
+    route: Replication
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        """Check both clusters again for the keys that are still to be replicated."""
+        left = (record.step for record in operation.left)
+        routes = [Replication.of(step.inputs) for step in left if step.action == CloneAction.REPLICATE_KEYS]
+        if not routes:
+            return
+        route = routes[0]
+        references = [reference for batch in routes for reference in batch.items]
+        labels = {bytes.fromhex(label) for batch in routes for label in batch.labels or ()}
+        read_keys = partial(_read_by_reference_or_label, references, labels)
+        source = self.service.read_cluster(route, route.source, read_keys)
+        clone = self.service.read_cluster(route, route.clone, read_keys)
+        keys = (source.keys[reference] for reference in references if reference in source.keys)
+        lacking = [key for key in keys if not rules.is_replicated(key, clone)]
+        yield from rules.check_clusters(source, clone)
+        yield from self.service.label_failures(route, lacking, source, tuple(clone.keys.values()))
+        yield from rules.obstacles(lacking, source, clone, allow_duplicate=bool(route.allow_duplicate)).values()
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        route = self.route
+        tokens = tuple(
+            entry.name for entry in self.service.context.tokens if entry.cluster in (route.source, route.clone)
+        )
+        return Uses(clients=(route.host,), tokens=tokens, settings=("user",))
+
+    @override
+    def secrets(self, operation: Operation) -> Iterator[StepSecret]:
+        """Yield the step's password for each cluster, so that the terminal UI can ask for it beforehand.
+
+        `read` gets the password, and `test` tries it with one login.
+        """
+        route = self.route
+        role = Role.ADMIN if route.admin else Role.CRYPTO_USER
+        login_to = self.service.admin_login if route.admin else self.service.crypto_user_login
+
+        def log_in(cluster_id: str) -> None:
+            with (
+                self.service.open_console(route, cluster_id) as console,
+                console.login(login_to(route, cluster_id), role, self.service.mfa_key(route, cluster_id, console)),
+            ):
+                pass
+
+        for cluster_id in (route.source, route.clone):
+            yield StepSecret(read=partial(login_to, route, cluster_id), test=partial(log_in, cluster_id))
+            if route.admin and (access := self.service.admin_access(route, cluster_id)).admin_key:
+                yield self.service.use(Admins).mfa_secret(access)
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        return REPEAT
 
 
-def _finish_replication(step: Step, plan: Plan) -> str:
-    """Return how a replication is finished after an outage. A user who is on only some HSMs needs a repair first."""
-    if step.action == CloneAction.REPLICATE_USERS:
-        return "repair the users that " + finish_by_sync_check(step, plan) + f" reports, and {REPEAT}"
-    return REPEAT
+class ReplicateUsers(_ReplicationStep):
+    """Replicates the users in `items`, except those that every HSM of the clone has."""
+
+    action = CloneAction.REPLICATE_USERS
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        """Advise a repair first, which a user needs who is on only some HSMs."""
+        return "repair the users that " + finish_by_sync_check(self.planned, plan) + f" reports, and {REPEAT}"
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        route = self.route
+        with self.service.open_console(route, route.clone) as console:
+            on_clone = {user.name for user in console.users() if user.coverage == FULL}
+        if missing := [name for name in route.items if name not in on_clone]:
+            with self.service.log_in_to_both(route) as session:
+                for name in missing:
+                    yield f"replicating {name}"
+                    session.replicate_user(name, route.source, route.clone)
+        return {"users": ", ".join(route.items)}
+
+
+class ReplicateKeys(_ReplicationStep):
+    """Replicates a batch of keys, except those that every HSM of the clone has.
+
+    The clone may have changed since the plan was made, so it is first searched for the keys and their labels.
+    """
+
+    action = CloneAction.REPLICATE_KEYS
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        route = self.route
+        labels = {*map(bytes.fromhex, route.labels or ())}
+        clone = self.service.read_cluster(route, route.clone, partial(_read_by_reference_or_label, route.items, labels))
+        on_clone = clone.keys
+        if on_clone:
+            references = {*route.items, *on_clone}
+            source = self.service.read_cluster(
+                route, route.source, partial(_read_by_reference_or_label, references, ())
+            )
+            keys = [source.keys[name] for name in route.items if name in source.keys]
+            blocked = rules.obstacles(keys, source, clone, allow_duplicate=bool(route.allow_duplicate))
+            for failure in (
+                *self.service.label_failures(route, keys, source, tuple(on_clone.values())),
+                *blocked.values(),
+            ):
+                failure.check()
+        if missing := [name for name in route.items if name not in on_clone or on_clone[name].coverage != FULL]:
+            with self.service.log_in_to_both(route) as session:
+                for reference in missing:
+                    yield f"replicating {reference}"
+                    try:
+                        session.replicate_key(reference, route.source, route.clone)
+                    except Partial as error:
+                        self._raise_if_conflict(route, reference, error)
+                        raise
+        return {}
+
+    def _raise_if_conflict(self, route: Replication, reference: str, error: Partial) -> None:
+        """Explain a failed `key replicate` if every HSM is connected, because repeating it then cannot help.
+
+        cloudhsm-cli has one message for an outage and for a key-reference that the clone has given to another key. The
+        plan cannot see such a key if it is another user's.
+        """
+        clone = self.service.read_cluster(route, route.clone, partial(_read_by_reference_or_label, [reference], ()))
+        if rules.check_reached(clone).holds and not clone.keys:
+            why = "every HSM answers, so a key of another crypto user probably has this key-reference there"
+            show = Command("key show", reference, cluster=route.clone)
+            fix = "abandon the operation, and copy the other keys by name; to see whose key it is: " + show
+            raise Partial(f"{route.clone} refused the key {reference}", why, fix) from error
+
+
+class CompareClone(_ReplicationStep):
+    """Compares the replicated keys on both clusters."""
+
+    action = CloneAction.COMPARE_CLONE
+    effect = Effect.WAIT
+    impact = Impact.NONE
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        """Read the replicated keys from both clusters again.
+
+        Raises:
+            Partial: A key is not on every HSM of the clone as it is on the source.
+        """
+        route = self.route
+        yield "listing the keys of both clusters"
+        read_items = partial(_read_by_reference_or_label, route.items, ())
+        source = self.service.read_cluster(route, route.source, read_items)
+        clone = self.service.read_cluster(route, route.clone, read_items)
+        if not route.allow_disconnected:
+            rules.check_reached(clone).check()
+        keys = [source.keys[name] for name in route.items if name in source.keys]
+        if differing := [key_name(key) for key in keys if not rules.is_replicated(key, clone)]:
+            why = f"missing on an HSM or different: {list_names(differing)}"
+            raise Partial(f"{route.clone} is not in sync", why, "abandon this operation and run key copy again")
+        with_check_value = sum(bool(key.check_value and clone.keys[key.reference].check_value) for key in keys)
+        hsms = pluralize(clone.connected, "HSM")
+        outcome = {
+            "replicated": f"{pluralize(len(keys), 'key')} on {hsms} of {route.clone} (reported)",
+            "compared": f"references, attributes and sharing of all keys; check values of {with_check_value:,}",
+        }
+        # `sync diff` needs a token for each cluster: a lab's HSMs (`hsms_are_tokens`), or entries in the settings.
+        readable = self.service.context.conveniences.hsms_are_tokens or {route.source, route.clone} <= {
+            entry.cluster for entry in self.service.context.tokens
+        }
+        if readable:
+            outcome["next"] = Command("sync diff", route.source, route.clone, cluster=None)
+        return outcome
 
 
 def _left_out_warnings(blocked: Mapping[str, Precondition], source: ClusterContent, user: str) -> list[str]:
@@ -510,15 +527,14 @@ def _replication_steps(
     """Yield the steps that replicate users, the crypto user's own keys and those of others, and then compare."""
     if users:
         says = f"replicate {pluralize(len(users), 'user')} as {route.admin}: {', '.join(users)}"
-        yield Step(action=CloneAction.REPLICATE_USERS, says=says, inputs=replace(route, items=tuple(users)).stored())
+        yield ReplicateUsers(route=replace(route, items=tuple(users))).step(says)
     for keys, admin in ((own_keys, ""), (foreign_keys, route.admin)):
         for batch in (keys[start : start + _KEYS_PER_STEP] for start in range(0, len(keys), _KEYS_PER_STEP)):
             as_admin = f" as {admin}" if admin else ""
             says = f"replicate {pluralize(len(batch), 'key')}{as_admin}: "
             labels = tuple(identity.label.hex() for identity in reports_of(batch))
-            inputs = replace(route, admin=admin, items=tuple(key.reference for key in batch), labels=labels).stored()
-            yield Step(action=CloneAction.REPLICATE_KEYS, says=says + ", ".join(map(key_name, batch)), inputs=inputs)
+            inputs = replace(route, admin=admin, items=tuple(key.reference for key in batch), labels=labels)
+            yield ReplicateKeys(route=inputs).step(says + ", ".join(map(key_name, batch)))
     if references := tuple(key.reference for key in (*own_keys, *foreign_keys)):
         says = f"compare them with every HSM of {route.clone}"
-        inputs = replace(route, admin="", items=references).stored()
-        yield Step(action=CloneAction.COMPARE_CLONE, says=says, effect=Effect.WAIT, inputs=inputs)
+        yield CompareClone(route=replace(route, admin="", items=references)).step(says)

@@ -8,19 +8,22 @@ cluster, cloudhsm-cli is asked for the keys' coverage.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import ClassVar
+
+from typing_extensions import override
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Partial
 from hsmctl.base.polling import Wait
 from hsmctl.base.time_limit import seconds_left
-from hsmctl.change.operations import Runner
+from hsmctl.change.action import Action
 from hsmctl.change.rules.impact import Impact, finish_by_sync_check
-from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.finding.listing import Keys
@@ -32,35 +35,6 @@ from hsmctl.token.rules.replica import Replica
 
 DISABLING = "disable the old key"
 """The following change that has no override: an HSM that lacks the new key would be left with no usable one."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class _CheckInputs(Inputs):
-    """The stored inputs of the step: the new keys, and the HSM or token `to` on which they were created."""
-
-    keys: tuple[str, ...]
-    """Each key as `class:id:label`, with id and label in hex."""
-    to: str
-    to_cluster: str
-    to_chosen_user: str | None = None
-    """The crypto user who logs in instead of the configured one; None for the configured one."""
-    needed_for: str | None = None
-    """The following change, such as "disable the old key", if it requires evidence that every HSM has the keys."""
-    allow_disconnected: str | None = None
-    """The operator's reason for sharing the keys on only the connected HSMs."""
-
-    @property
-    def needs_evidence(self) -> bool:
-        if self.allow_disconnected:
-            return self.needed_for == DISABLING
-        return bool(self.needed_for)
-
-    @property
-    def identities(self) -> list[Identity]:
-        parts = (name.split(":") for name in self.keys)
-        return [
-            Identity(ObjectClass(kind), bytes.fromhex(key_id), bytes.fromhex(label)) for kind, key_id, label in parts
-        ]
 
 
 def replication_check(
@@ -78,25 +52,45 @@ def replication_check(
     names = tuple(
         f"{identity.object_class.value}:{identity.key_id.hex()}:{identity.label.hex()}" for identity in identities
     )
-    inputs = _CheckInputs(
+    wait = WaitForKeys(
         keys=names, to=target.name, to_cluster=cluster_id, to_chosen_user=target.user or None, needed_for=needed_for
     )
     noun = "key" if len(keys) == 1 else "keys"
-    says = f"check that every HSM of {cluster_id} lists the {noun}"
-    return (Step(action=KeyAction.WAIT_KEYS, says=says, effect=Effect.WAIT, inputs=inputs.stored()),)
+    return (wait.step(f"check that every HSM of {cluster_id} lists the {noun}"),)
 
 
-class ReplicationCheck(Service):
-    """Checks that every HSM of a cluster lists keys."""
+@dataclass(frozen=True, kw_only=True)
+class WaitForKeys(Action[Service]):
+    """Checks that every HSM of a cluster lists the new keys, which were created on the HSM or token `to`."""
 
-    @property
-    def runners(self) -> Mapping[str, Runner]:
-        """The function that runs the step, by its action."""
-        reasons = {DISCONNECTED_WAIVER: "allow_disconnected"}
-        runner = Runner(run=self._run, uses=token_uses, impact=Impact.NONE, to_finish=_finish_rotation, reasons=reasons)
-        return {KeyAction.WAIT_KEYS: runner}
+    action = KeyAction.WAIT_KEYS
+    effect = Effect.WAIT
+    impact = Impact.NONE
+    reasons: ClassVar = {DISCONNECTED_WAIVER: "allow_disconnected"}
 
-    def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    keys: tuple[str, ...]
+    """Each key as `class:id:label`, with id and label in hex."""
+    to: str
+    to_cluster: str
+    to_chosen_user: str | None = None
+    """The crypto user who logs in instead of the configured one; None for the configured one."""
+    needed_for: str | None = None
+    """The following change, such as "disable the old key", if it requires evidence that every HSM has the keys."""
+    allow_disconnected: str | None = None
+    """The operator's reason for sharing the keys on only the connected HSMs."""
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return token_uses(self.planned, results)
+
+    @override
+    def to_finish(self, plan: Plan) -> str:
+        if self.needed_for == DISABLING:
+            return ""
+        return finish_by_sync_check(self.planned, plan)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
         """Wait until every HSM lists the keys, and return where they were seen.
 
         The coverage is None if the HSMs are read one by one, so that the listings suffice.
@@ -105,42 +99,48 @@ class ReplicationCheck(Service):
 
         Raises Partial if another HSM does not list them in time or cannot be read, or if required evidence is missing.
         """
-        inputs = _CheckInputs.of(step.inputs)
-        cluster_id = inputs.to_cluster
-        target = self.connection.replicas.planned(inputs.to, cluster_id, inputs.to_chosen_user or "")
-        replicas = self.connection.replicas.for_keys(self.account.cluster(cluster_id), target.user)
+        cluster_id = self.to_cluster
+        target = self.service.connection.replicas.planned(self.to, cluster_id, self.to_chosen_user or "")
+        replicas = self.service.connection.replicas.for_keys(self.service.account.cluster(cluster_id), target.user)
         cluster_replicas = [replica for replica in replicas if replica.cluster_id == cluster_id]
         others = [replica for replica in with_crypto_user(cluster_replicas, target.user) if replica != target]
         yield f"checking {', '.join(replica.name for replica in (target, *others))}"
-        listed = self.use(Keys).search(
-            [target], lambda _, search: search.find_identities(inputs.identities), seconds=seconds_left()
+        listed = self.service.use(Keys).search(
+            [target], lambda _, search: search.find_identities(self._identities), seconds=seconds_left()
         )
-        keys = _find_keys(inputs.identities, listed, target)
-        created = self.use(NewKeys).wait_for_replicas(keys, (target, *others), seconds=seconds_left())
+        keys = _find_keys(self._identities, listed, target)
+        created = self.service.use(NewKeys).wait_for_replicas(keys, (target, *others), seconds=seconds_left())
         if created.missing_on:
             what = f"not every HSM of {cluster_id} lists the copied keys"
             present_on = ", ".join(created.seen_on) or "none"
             why = f"present on {present_on}; timed out waiting for {', '.join(created.missing_on)}"
             raise Partial(what, why, Command("sync check", cluster=cluster_id))
         # Being listed is a report by the HSM, not a proof.
-        results = {"seen_on": f"{', '.join(created.seen_on)} (reported)"}
+        seen = {"seen_on": f"{', '.join(created.seen_on)} (reported)"}
         coverage = created.coverage
         if coverage is None:
-            return results
+            return seen
         # `late`: an HSM is known to lack the keys. Unknown coverage (None) stops only a change that depends on it.
-        if created.late or (inputs.needs_evidence and not coverage.everywhere):
-            if inputs.needed_for:
-                what = f"cannot {inputs.needed_for} yet"
+        if created.late or (self._needs_evidence and not coverage.everywhere):
+            if self.needed_for:
+                what = f"cannot {self.needed_for} yet"
             else:
                 what = f"new keys of {cluster_id}"
             raise Partial(what, coverage.says, coverage.fix)
-        return {**results, "coverage": coverage.says}
+        return {**seen, "coverage": coverage.says}
 
+    @property
+    def _needs_evidence(self) -> bool:
+        if self.allow_disconnected:
+            return self.needed_for == DISABLING
+        return bool(self.needed_for)
 
-def _finish_rotation(step: Step, plan: Plan) -> str:
-    if _CheckInputs.of(step.inputs).needed_for == DISABLING:
-        return ""
-    return finish_by_sync_check(step, plan)
+    @property
+    def _identities(self) -> list[Identity]:
+        parts = (name.split(":") for name in self.keys)
+        return [
+            Identity(ObjectClass(kind), bytes.fromhex(key_id), bytes.fromhex(label)) for kind, key_id, label in parts
+        ]
 
 
 def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], replica: Replica) -> tuple[Key, ...]:

@@ -1,4 +1,4 @@
-"""Builds the plan steps that create, change and delete keys, and reads their inputs back.
+"""The inputs that the plan steps which create, change and delete keys share, and their journal records.
 
 A step is stored in the journal, so its *inputs* are a mapping of strings. The key services use this file to convert
 keys, tokens and attribute values to and from that form.
@@ -20,11 +20,9 @@ from typing import Any, Self
 
 from hsmctl.base.command import OptionAdvice
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.plan import Effect, Step
-from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
-from hsmctl.key.rules.new_key_uses import abilities
+from hsmctl.change.rules.plan import Step
 from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, KeySpec, ObjectClass, text
-from hsmctl.token.rules.key_purpose import POSSIBLE_USES, USES
+from hsmctl.token.rules.key_purpose import POSSIBLE_USES
 from hsmctl.token.rules.key_record import key_inputs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
@@ -144,7 +142,7 @@ class _LabelTerms(Inputs):
 
 
 @dataclass(frozen=True, kw_only=True)
-class _NewKeyInputs(Inputs):
+class NewKeyInputs(Inputs):
     """A `KeySpec` as text: label and id in hex, the attributes and constraints in JSON."""
 
     kind: KeyKind
@@ -156,17 +154,22 @@ class _NewKeyInputs(Inputs):
     public_label: str | None = None
     constraints: str | None = None
 
+    @property
+    def spec(self) -> KeySpec:
+        """The key specification."""
+        return KeySpec(
+            kind=self.kind,
+            size=self.size,
+            label=bytes.fromhex(self.label),
+            key_id=bytes.fromhex(self.id),
+            extractable=self.extractable == "True",
+            attributes=json.loads(self.attributes),
+            public_label=bytes.fromhex(self.public_label or ""),
+            constraints=json.loads(self.constraints or "{}"),
+        )
 
-@dataclass(frozen=True, kw_only=True)
-class _QuorumInputs(Inputs):
-    """The `KeyAccess` of a new key that has a quorum."""
 
-    shared_with: tuple[str, ...]
-    use_quorum: str
-    manage_quorum: str
-
-
-def _search_inputs(key: Key) -> dict[str, str]:
+def search_inputs(key: Key) -> dict[str, str]:
     """Return what is known beside `key_inputs` to find a key again."""
     inputs = {"reference": key.reference, "search_value": key.search_value.hex()}
     return {name: value for name, value in inputs.items() if value}
@@ -207,36 +210,6 @@ def plan_names(keys: Sequence[Key]) -> Callable[[Key], str]:
 def kind_of(key: Key) -> str:
     """Return the type and class of an object, by which a summary counts it."""
     return f"{key.algorithm} {key.identity.object_class}".strip()
-
-
-def delete_step(key: Key, token: ChangedToken, name: str, only_on: str) -> Step:
-    """Return a step that destroys one object.
-
-    Args:
-        only_on: The token or HSM to name in the step because it has the only copy; empty otherwise.
-    """
-    where = f" on {only_on}" if only_on else ""
-    return Step(
-        action=KeyAction.DELETE_KEY,
-        says=f"delete {key.identity.object_class} {name}{where}",
-        effect=Effect.DESTROY,
-        inputs={**key_inputs(key), **token.inputs, **_search_inputs(key)},
-        group=f"delete {kind_of(key)}{where}",
-        key_label=key.title,
-    )
-
-
-def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes], says: str, why: str = "") -> Step:
-    """Return a step that changes an object's attributes; `why` is `disable`, `enable` or empty.
-
-    Each new value is stored under `set:NAME`: a label or an id in hex, a flag as `True` or `False`.
-    """
-    change = ChangeInputs(place=token.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})))
-    inputs = {**key_inputs(key), **token.inputs, **change.stored(), **_search_inputs(key)}
-    for name, value in wanted.items():
-        inputs[f"set:{name}"] = value.hex() if isinstance(value, bytes) else str(value)
-    group = f"{why} {kind_of(key)}" if why else ""
-    return Step(action=KeyAction.CHANGE_KEY, says=says, inputs=inputs, group=group, key_label=key.title)
 
 
 def value_as_text(name: str, value: object) -> str:
@@ -339,57 +312,6 @@ def _mark_of(disabled: Mapping[tuple[Any, ...], Disabled], name: tuple[Any, ...]
     if mark and reference and mark.reference not in ("", reference):
         return None
     return mark
-
-
-def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAccess) -> Step:
-    """Return a step that creates the replacement of a key; `token` are the inputs that identify its token."""
-    labels = text(spec.label)
-    if spec.public_label:
-        labels += f" and its public key {text(spec.public_label)}"
-    says = f"create {old.algorithm} {labels}, with the uses of {old.title}"
-    ability = f"; it {abilities(old.identity.object_class, old.attributes)}"
-    key_fields = _NewKeyInputs(
-        kind=spec.kind,
-        size=spec.size,
-        label=spec.label.hex(),
-        id=spec.key_id.hex(),
-        extractable=str(spec.extractable),
-        attributes=json.dumps(spec.attributes),
-        public_label=spec.public_label.hex() or None,
-        constraints=json.dumps(spec.constraints) if spec.constraints else None,
-    )
-    if not access.has_quorum:
-        return Step(action=KeyAction.MAKE_KEY, says=says + ability, inputs={**key_fields.stored(), **token})
-    says += f" and its quorum (use {access.use_quorum}, manage {access.manage_quorum}){ability}"
-    quorum = _QuorumInputs(
-        shared_with=access.users, use_quorum=str(access.use_quorum), manage_quorum=str(access.manage_quorum)
-    )
-    return Step(action=KeyAction.MAKE_QUORUM_KEY, says=says, inputs={**key_fields.stored(), **quorum.stored(), **token})
-
-
-def access_of_step(step: Step) -> KeyAccess:
-    """Return the quorum with which a step creates its key."""
-    if step.action != KeyAction.MAKE_QUORUM_KEY:
-        return OWNER_ONLY
-    quorum = _QuorumInputs.of(step.inputs)
-    return KeyAccess(
-        users=quorum.shared_with, use_quorum=int(quorum.use_quorum), manage_quorum=int(quorum.manage_quorum)
-    )
-
-
-def spec_of_inputs(inputs: Mapping[str, str]) -> KeySpec:
-    """Return the key specification in a step's inputs."""
-    key_fields = _NewKeyInputs.of(inputs)
-    return KeySpec(
-        kind=key_fields.kind,
-        size=key_fields.size,
-        label=bytes.fromhex(key_fields.label),
-        key_id=bytes.fromhex(key_fields.id),
-        extractable=key_fields.extractable == "True",
-        attributes=json.loads(key_fields.attributes),
-        public_label=bytes.fromhex(key_fields.public_label or ""),
-        constraints=json.loads(key_fields.constraints or "{}"),
-    )
 
 
 def new_identities(spec: KeySpec) -> tuple[Identity, ...]:

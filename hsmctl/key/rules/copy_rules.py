@@ -20,9 +20,9 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionValue
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import set_token
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.precondition import CheckMarks
-from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, kind_of
+from hsmctl.key.rules.change_steps import TokenInputs
 from hsmctl.key.rules.labels import unrelated_holders
 from hsmctl.key.rules.renewal import name_for_renewal, renewal_command
 from hsmctl.key.rules.rights import lost_restrictions, restrictions_of
@@ -31,7 +31,6 @@ from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Constraints, Key, O
 from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
-from hsmctl.token.rules.key_record import key_inputs
 from hsmctl.token.rules.mechanism import KEY_WRAPS, TokenFacts
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
@@ -85,25 +84,6 @@ class TokenContent:
     keys: tuple[Key, ...]
     storage_off: tuple[str, str] | None = None
     """The cause and its fix, if the library has certificate storage off and shows no certificate."""
-
-
-def copy_step(key: Key, name: str, source: CopyEnd, target: CopyEnd, tokens: Mapping[str, str]) -> Step:
-    """Return a step that copies one object; `tokens` are the inputs that identify both ends."""
-    source_inputs = TokenInputs(name=source.replica.name, cluster=source.cluster_id or "")
-    target_inputs = TokenInputs(name=target.replica.name, cluster=target.cluster_id or "")
-    ends = source_inputs.stored_as("from") | target_inputs.stored_as("to")
-    route = f"from {source.replica.name} to {target.replica.name}"
-    secret = key.identity.object_class in SECRET
-    # Exporting a key cannot be undone, so this step needs the same confirmation as a deletion.
-    effect = Effect.DESTROY if secret else Effect.CHANGE
-    return Step(
-        action=KeyAction.COPY_KEY,
-        says=f"copy {key.identity.object_class} {name} {route}",
-        effect=effect,
-        inputs={**key_inputs(key), **ends, **tokens},
-        group=f"copy {kind_of(key)} {route}",
-        key_label=str(key.identity),
-    )
 
 
 def with_serials(step: Step, plan: Plan) -> Step:
