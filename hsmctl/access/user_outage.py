@@ -32,7 +32,7 @@ def finish_setting(step: Step, plan: Plan) -> str:
         return ""
     if user.role is Role.ADMIN and AdminAccess.of(step.inputs).admin.lower() != ADMIN_NAME:
         return ""
-    sync_check = finish_by_sync_check(step, plan)
+    sync_check = finish_by_sync_check(plan)
     change = Command("user change-password", user.name, cluster=plan.cluster_id)
     if step.action == AccessAction.CREATE_USER:
         return sync_check + f"; if {user.name} was also deleted in this outage, an HSM has its old password: " + change

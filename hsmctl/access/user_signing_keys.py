@@ -272,7 +272,7 @@ class RenewRegistration(_SigningKeyStep):
 
     @override
     def to_finish(self, plan: Plan) -> str:
-        return finish_by_sync_check(self.planned, plan)
+        return finish_by_sync_check(plan)
 
     @override
     def run(self, results: StepResults) -> Wait[StepResults]:

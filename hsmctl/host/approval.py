@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.host.rules.user import ADMIN_NAME
 
 if TYPE_CHECKING:
@@ -60,16 +59,3 @@ class AdminAccess(Inputs):
     """The admin's MFA key; empty without MFA."""
     bundle: str = ""
     """The file in which quorum approvals are collected; empty if none are needed."""
-
-    def step(self, action: str, says: str, effect: Effect = Effect.CHANGE, *step_inputs: Inputs, **texts: str) -> Step:
-        """Build a plan step that the admin runs through the client host.
-
-        This step's inputs are this object's fields, those of `step_inputs`, and `texts`, all stored as strings.
-
-        Args:
-            action: The name by which the function that performs the step is looked up.
-            says: The description of the step that the operator sees.
-            effect: Whether the step only reads or waits, changes something, or cannot be undone.
-        """
-        inputs = {name: text for group in (self, *step_inputs) for name, text in group.stored().items()}
-        return Step(action=action, says=says, effect=effect, inputs={**inputs, **texts})

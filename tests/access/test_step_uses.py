@@ -18,6 +18,7 @@ from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
+from hsmctl.change.rules.plan import Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.cluster.io.ca_signing import create_ca
@@ -38,7 +39,9 @@ _REQUIRED_INPUTS = {
 
 def test_an_admin_uses_keys_bundle_and_host() -> None:
     access = AdminAccess(cluster_id=world.CLUSTER, host="web", admin_key="pkcs11:token=vault;object=a", bundle="/b")
-    step = access.step(AccessAction.ENROL_MFA, "enrol", key=normalize_key_place("anna.pem"))
+    step = Step(
+        action=AccessAction.ENROL_MFA, says="enrol", inputs={**access.stored(), "key": normalize_key_place("anna.pem")}
+    )
     assert admin_uses(step, {}) == Uses(files=(f"{Path.cwd()}/anna.pem", "/b"), clients=("web",), tokens=("vault",))
 
 
@@ -54,7 +57,7 @@ def test_every_step_on_a_client_host_names_it(noun: str, tmp_path: Path) -> None
     for action in playbook.actions:
         if action in (AccessAction.ADMIT_HOST, AccessAction.REVOKE_HOST, SAVE_SETTINGS):  # these use no host
             continue
-        step = AdminAccess(cluster_id=world.CLUSTER, host="web").step(action, "", **_REQUIRED_INPUTS)
+        step = Step(action=action, says="", inputs={**_REQUIRED_INPUTS, "cluster_id": world.CLUSTER, "host": "web"})
         assert playbook.action(step).uses({}).clients == ("web",), action
 
 

@@ -62,12 +62,7 @@ class HoldTerms(Inputs):
     """Set if the steps before it are too urgent to be refused for a hold."""
 
 
-def finish_by_repeating(_: Step, __: Plan) -> str:
-    """Return the advice for a change that the same command brings to an HSM which has missed it."""
-    return REPEAT
-
-
-def finish_by_sync_check(_: Step, plan: Plan) -> str:
+def finish_by_sync_check(plan: Plan) -> str:
     """Return the advice for a change whose absence from an HSM a check finds, and prints the repair for."""
     return Command("sync check", cluster=plan.cluster_id)
 

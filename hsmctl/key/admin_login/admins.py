@@ -20,7 +20,6 @@ from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.settings.hints import FILE
 from hsmctl.change.rules.event import AfterPause
 from hsmctl.change.rules.new_settings import NewSettings
-from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.change.rules.step_secret import PROMPT_SECONDS, StepSecret
@@ -102,10 +101,6 @@ class Admins(Service):
             self._open_session(console, access, login, role) as session,
         ):
             yield console, session
-
-    def secrets(self, step: Step, _: Operation, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
-        """Return the secrets that the operator may have to type so that the admin of `step` can log in."""
-        return self.login_secrets(AdminAccess.of(step.inputs), role)
 
     def login_secrets(self, access: AdminAccess, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
         """Yield the passphrase of the admin's MFA key, and the password unless it is stored.

@@ -132,7 +132,7 @@ class ChangeKey(ClaimStep):
         """Advise a sync check after a renaming, because the same command would not find the key."""
         if attributes_of_inputs(self.planned.inputs).keys().isdisjoint({"label", "id"}):
             return REPEAT
-        return finish_by_sync_check(self.planned, plan)
+        return finish_by_sync_check(plan)
 
     @override
     def run(self, results: StepResults) -> Wait[StepResults]:

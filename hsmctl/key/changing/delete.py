@@ -312,7 +312,7 @@ class DeleteKey(Action[KeyDeletion]):
 
     @override
     def to_finish(self, plan: Plan) -> str:
-        return finish_by_sync_check(self.planned, plan)
+        return finish_by_sync_check(plan)
 
     @override
     def run(self, results: StepResults) -> Wait[StepResults]:

@@ -409,7 +409,7 @@ class MakeKey(ClaimStep):
 
     @override
     def to_finish(self, plan: Plan) -> str | None:
-        return finish_by_sync_check(self.planned, plan)
+        return finish_by_sync_check(plan)
 
     @override
     def run(self, results: StepResults) -> Wait[StepResults]:
@@ -492,7 +492,7 @@ class RenameNewKey(ClaimStep):
 
     @override
     def to_finish(self, plan: Plan) -> str:
-        return finish_by_sync_check(self.planned, plan)
+        return finish_by_sync_check(plan)
 
     @override
     def run(self, results: StepResults) -> Wait[StepResults]:

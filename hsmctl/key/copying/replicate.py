@@ -367,7 +367,7 @@ class ReplicateUsers(_ReplicationStep):
     @override
     def to_finish(self, plan: Plan) -> str:
         """Advise a repair first, which a user needs who is on only some HSMs."""
-        return "repair the users that " + finish_by_sync_check(self.planned, plan) + f" reports, and {REPEAT}"
+        return "repair the users that " + finish_by_sync_check(plan) + f" reports, and {REPEAT}"
 
     @override
     def run(self, results: StepResults) -> Wait[StepResults]:

@@ -87,7 +87,7 @@ class WaitForKeys(Action[Service]):
     def to_finish(self, plan: Plan) -> str:
         if self.needed_for == DISABLING:
             return ""
-        return finish_by_sync_check(self.planned, plan)
+        return finish_by_sync_check(plan)
 
     @override
     def run(self, results: StepResults) -> Wait[StepResults]:

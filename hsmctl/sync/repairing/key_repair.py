@@ -277,7 +277,7 @@ class _RepairStep(Action[KeyRepair]):
 
     @override
     def to_finish(self, plan: Plan) -> str:
-        return finish_by_sync_check(self.planned, plan)
+        return finish_by_sync_check(plan)
 
 
 class _RepairChange(_RepairStep):
