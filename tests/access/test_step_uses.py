@@ -54,10 +54,11 @@ def test_a_pin_in_a_uri_does_not_reach_a_plan() -> None:
 def test_every_step_on_a_client_host_names_it(noun: str, tmp_path: Path) -> None:
     playbook = playbook_of(world.World().hsmctl(folder=tmp_path), noun)
     assert playbook.actions
+    access = AdminAccess(cluster_id=world.CLUSTER, host="web")
     for action in playbook.actions:
         if action in (AccessAction.ADMIT_HOST, AccessAction.REVOKE_HOST, SAVE_SETTINGS):  # these use no host
             continue
-        step = Step(action=action, says="", inputs={**_REQUIRED_INPUTS, "cluster_id": world.CLUSTER, "host": "web"})
+        step = Step(action=action, says="", inputs={**_REQUIRED_INPUTS, **access.stored()})
         assert playbook.action(step).uses({}).clients == ("web",), action
 
 
