@@ -70,7 +70,7 @@ async def test_no_command_without_arguments(tmp_path: Path) -> None:
 
 
 async def test_no_fix(tmp_path: Path) -> None:
-    world = with_operation(World())
+    world = with_operation(World(), is_resumable=True)
     before = _state(world)
     async with staged(world.hsmctl(folder=tmp_path), (120, 40)) as stage:
         stage.app.session.arming.arm()
