@@ -19,7 +19,6 @@ from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.staying import HostView
 from hsmctl.connection import Service
 from hsmctl.host.rules.skipped_hosts import is_cut_short
-from hsmctl.net.open_ports import OpenPorts
 
 _ROUND: ContextVar[dict[object, HostView | None]] = ContextVar("host_views")
 
@@ -67,11 +66,13 @@ class HostViews(Service):
         return replace(view, since=first_at)
 
     def open_ids(self, cluster: Cluster, view: HostView) -> frozenset[str]:
-        """Return the HSMs to which a host gets a TCP connection. One that reaches no HSM is not asked."""
+        """Return the HSMs to which a host gets a connection. One that reaches no HSM is not asked."""
         if not view.connected:
             return frozenset()
-        read = partial(self.use(OpenPorts).hsm_ids, view.host, cluster)
-        return self.account.read_once(("open ports", view.host, cluster.hsms), read)
+        from hsmctl.net.client_connections import ClientConnections  # slow to import
+
+        paths = self.use(ClientConnections).paths(cluster, [view.host]).get(view.host, {})
+        return frozenset(hsm_id for hsm_id, path in paths.items() if path.is_open)
 
     @cached_property
     def _periods(self) -> dict[tuple[str, int], tuple[datetime, datetime]]:

@@ -154,7 +154,7 @@ def views() -> Iterator[View[Any]]:
     """Every view of the modules with commands."""
     root = Path(package.__file__).parent
     names = sorted(f"hsmctl.{path.parents[1].name}.commands.{path.stem}" for path in root.glob("*/commands/*.py"))
-    parts = [import_module(name) for name in names if not name.endswith("__init__")]
+    parts = [import_module(name) for name in (*names, "hsmctl.cli.parked") if not name.endswith("__init__")]
     found = {id(each): each for part in parts for each in vars(part).values() if isinstance(each, View)}
     yield from found.values()
 

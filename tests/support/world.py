@@ -67,7 +67,6 @@ from hsmctl.net.client_connections import ClientConnections
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.io.link_metrics import LinkMetrics
 from hsmctl.net.io.probe import TlsProber
-from hsmctl.net.open_ports import OpenPorts
 from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkQuery
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.last_path import PathToHsm
@@ -289,7 +288,6 @@ class World:
             AwsNetwork: self.network,
             LinkMetrics: self.link_metrics,
             GroupLeftovers: SimpleNamespace(groups_referring_to=lambda _: []),
-            OpenPorts: SimpleNamespace(hsm_ids=self.open_hsm_ids),
             PortProbe: SimpleNamespace(probe=lambda _, target: ProbeResult(target=target, answer=self.port_answer)),
             AwsKmsKeys: _KMS_WITHOUT_KEYS.keys,
             AwsStoreNetwork: _KMS_WITHOUT_KEYS.network,

@@ -111,7 +111,7 @@ def expect_life(
     """Return the life on which a plan may count, because the host is probably at fault.
 
     That covers an HSM whose recent metrics are healthy, if the host reaches no HSM at all or has it among the
-    `open_ids`, to which it gets a TCP connection.
+    `open_ids`, to which it gets a connection.
     """
     expected_ids = {hsm_id for hsm_id in reports.healthy_at if not view.connected or hsm_id in open_ids}
     unexpected_count = len(staying_hsms(cluster, expected_ids, life.lifeless_ids))
