@@ -17,7 +17,8 @@ from hsmctl.base.errors import ExitCode, Partial, PinRefused
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.creating.wait_step import ReplicationCheck, replication_check
+from hsmctl.key.creating.wait_step import replication_check
+from hsmctl.key.playbook import KeyPlaybook
 from hsmctl.sync.checking.canary import LABEL
 from hsmctl.sync.replicas.key_coverage import KeyCoverage
 from hsmctl.token.rules.key import Identity, ObjectClass
@@ -132,7 +133,7 @@ def test_the_old_key_is_not_disabled_without_evidence_for_the_new_one(world: Wor
     connection = world.hsmctl(CONTEXT)
     (step,) = replication_check([key], connection.replicas.token("prod"), CLUSTER, "disable the old key")
     with pytest.raises(Partial, match="cannot disable the old key yet"):
-        list(connection.use(ReplicationCheck).runners[step.action].run(step, {}))
+        list(connection.use(KeyPlaybook).playbook().action(step).run({}))
 
 
 def test_a_degraded_hsm_does_not_stand_in_for_one_that_is_not_connected(world, tmp_path):
