@@ -29,7 +29,7 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction, BackupCopyInputs
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion
 from hsmctl.cluster.rules.initialization import CaChoice, CaKind
-from hsmctl.integration.key_steps import ServiceCertificateInputs, ServiceKeyInputs
+from hsmctl.integration.key_steps import MakeServiceKey, RequestCertificate
 from hsmctl.integration.rules.steps import IntegrationAction, IntegrationInputs
 from hsmctl.key.rules.change_steps import KeyAction, NewKeyInputs, TokenInputs
 from hsmctl.kms.rules.actions import KmsAction
@@ -310,7 +310,7 @@ class _Leftovers:
         """Return a generated key, without a command to delete it if it already replaces an older key."""
         if self.operation.plan.noun == "integration":
             integration = json.loads(IntegrationInputs.of(record.step.inputs).integration)
-            label = ServiceKeyInputs.of(record.step.inputs).key
+            label = MakeServiceKey.of(record.step.inputs).key
             key_id = {key["label"]: key["key_id"] for key in integration["keys"]}[label]
             pair = [Identity(object_class, bytes.fromhex(key_id), label.encode()) for object_class in _PAIR]
             return self._key("key", pair, integration["cluster_id"], integration["token"])
@@ -372,7 +372,7 @@ class _Leftovers:
         return LeftBehind(kind="hold", says=f"the hold on {cluster}", remove=remove)
 
     def _signing_request(self, record: StepRecord) -> LeftBehind:
-        path = ServiceCertificateInputs.of(record.step.inputs).path or ""
+        path = RequestCertificate.of(record.step.inputs).path
         remove = shlex.join(("rm", path)) if path.startswith("/") and record.state is StepState.DONE else None
         return LeftBehind(kind="file", says=f"certificate signing request {path}", remove=remove)
 

@@ -1,26 +1,32 @@
-"""Runs the steps of `integration apply` and `integration remove` that change the client host.
+"""The steps of `integration apply` and `integration remove` that change the client host.
 
-`plans.py` connects to the host and runs a `ServiceHostStep` for each step of the plan: back up the files, write them,
-test the configuration, restart the service, and check a TLS handshake. Every step can be repeated after an
-interruption. If one fails on the host, the files and the service are rolled back.
+They back up the files, write them, test the configuration, restart the service, and check a TLS handshake. If one fails
+on the host, `GuardedHost` rolls back the files and the service.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from abc import abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from typing_extensions import override
+
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.findings import Finding, FindingLevel
-from hsmctl.change.rules.operation import OperationFailed, StepResults
-from hsmctl.change.rules.plan import Step
+from hsmctl.base.polling import Wait
+from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
+from hsmctl.change.rules.plan import Effect, Precondition, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Connection
+from hsmctl.integration.change_step import IntegrationStep
 from hsmctl.integration.io.certificates import read_certificates
-from hsmctl.integration.io.shell_host import ServiceHost
+from hsmctl.integration.io.shell_host import ServiceHost, ServiceHosts
 from hsmctl.integration.records import as_served, check_no_clash, note_certificates, read_records
 from hsmctl.integration.rules.deletion_warnings import APPLIED, REMOVED, journal_fields
-from hsmctl.integration.rules.file_parts import OwnFile, edits_to_preserve, file_changes
+from hsmctl.integration.rules.file_parts import FileChanges, OwnFile, edits_to_preserve, file_changes
 from hsmctl.integration.rules.files import (
     NO_FILE_REPLACED,
     foreign_files,
@@ -30,7 +36,7 @@ from hsmctl.integration.rules.files import (
     parts_of,
 )
 from hsmctl.integration.rules.finding import bad, required
-from hsmctl.integration.rules.host import HostFile
+from hsmctl.integration.rules.host import HostFile, ServiceState
 from hsmctl.integration.rules.host_commands import (
     HostCommand,
     configuration_tests,
@@ -41,6 +47,7 @@ from hsmctl.integration.rules.integration import (
     BY_REFERENCE,
     CERTIFIED,
     RECORD,
+    SERVERS,
     HsmLibrary,
     Integration,
     Product,
@@ -51,7 +58,13 @@ from hsmctl.integration.rules.key_checks import certificate_finding, handshake_f
 from hsmctl.integration.rules.local_edits import NO_EDIT_LOST, LocalEdits
 from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
 from hsmctl.integration.rules.plain_text import check_text
-from hsmctl.integration.rules.steps import STARTED_MEANWHILE, IntegrationAction, IntegrationChange, RestartInputs
+from hsmctl.integration.rules.steps import (
+    STARTED_MEANWHILE,
+    IntegrationAction,
+    IntegrationChange,
+    choose_service_verb,
+    describe_writes,
+)
 from hsmctl.integration.server_configuration import other_sites, serves_other_sites
 from hsmctl.integration.service_keys import ServiceKeys, open_planned_keys
 from hsmctl.integration.surroundings import EnvironmentChecks, preconditions_of
@@ -78,8 +91,8 @@ def handshake_findings(host: ServiceHost, integration: Integration) -> list[Find
 
 
 @dataclass(frozen=True, slots=True)
-class ServiceHostStep:
-    """Runs one step of a plan on a host that is already connected."""
+class GuardedHost:
+    """A connected host during one step of a plan, with the checks and the rollback that all steps share."""
 
     connection: Connection
     host: ServiceHost
@@ -90,8 +103,8 @@ class ServiceHostStep:
     the plan was made."""
     step: Step
 
-    def run(self) -> StepResults:
-        """Run the step, and roll back the change if it fails on the host.
+    def run(self, work: Callable[[GuardedHost], None]) -> StepResults:
+        """Do the work of the step, and roll back the change if it fails on the host.
 
         A failure on the host is a Conflict. After a rollback it becomes OperationFailed, which closes the operation, so
         that it cannot be resumed.
@@ -111,61 +124,18 @@ class ServiceHostStep:
                 touched_service = touched_service or not is_rolling_back
             if is_rolling_back:
                 self._fail_again()
-            HOST_STEPS[self.step.action](self)
+            work(self)
         except Conflict as error:
             if self.step.action in (IntegrationAction.SAVE_FILES, IntegrationAction.DISCARD_SAVED):
                 raise
             if not is_rolling_back and not self._may_have_written():
                 self._restore_token()
-                self._delete_backup(self.change.before)
+                self.delete_backup(self.change.before)
                 raise OperationFailed(error.what, error.why, error.hint) from error
             was_running = self.change.running or started_meanwhile
             hint = self._roll_back(touched_service=touched_service, was_running=was_running)
             raise OperationFailed(error.what, error.why, hint) from error
         return STARTED_MEANWHILE if started_meanwhile else {}
-
-    def save(self) -> None:
-        """Back up every file that the change can touch, in a private folder on the host."""
-        self.host.files.save(self.change.paths, self.change.saved)
-
-    def copy_lab_keys(self) -> None:
-        """Give the service's user its own copy of the keys of the lab."""
-        integration = self.change.integration
-        user = CloneUser(owner=integration.user, cluster_id=integration.cluster_id, pin=self._open_keys().pin)
-        self.connection.use(LabRunner).clone_for(integration.name, integration.lab_folder, user)
-
-    def write(self) -> None:
-        """Write or delete the integration's files.
-
-        The plan's checks are repeated and the files read again, so that edits made since the plan are kept.
-        """
-        change = self.change
-        after = self.change.after
-        files = self.host.files
-        integration = change.integration
-        parts = parts_of(None)
-        installed = self._read_installed_record()
-        if after:
-            check_no_clash(after, read_records(self.host, after.host))
-            for precondition in preconditions_of(
-                EnvironmentChecks(self.connection, self.host, after).findings_with_access()
-            ):
-                precondition.check()
-            service_keys = self._open_keys()
-            values = token_values(self.connection, self.host, after)
-            check_text(after, values)
-            references = service_keys.references(after.keys) if after.library in BY_REFERENCE else None
-            parts = parts_of(after, service_keys.pin, values, references)
-        host_files = files.read(change.paths, dangling=True)
-        required(
-            *NO_FILE_REPLACED, [foreign_finding(integration, foreign_files(integration, parts, installed, host_files))]
-        ).check()
-        self._check_sites(installed)
-        edits = LocalEdits(integration, change.before, after, host_files)
-        required(*NO_EDIT_LOST, [edits.finding()]).check()
-        old_parts = own_parts(change.before, host_files)
-        files.write(file_changes(integration.name, old_parts, edits.merge_into(parts), host_files))
-        self._run_commands(key_store_commands(after) if after else ())
 
     def test(self) -> None:
         """Check that the certificates are still valid, and run the product's tests, such as `nginx -t`."""
@@ -177,49 +147,9 @@ class ServiceHostStep:
             )
             if finding.level is FindingLevel.BAD:
                 raise Conflict(f"{key.label} has no valid certificate", finding.says)
-        self._run_commands(self.change.tests)
+        self.run_commands(self.change.tests)
 
-    def restart(self) -> None:
-        """Restart, reload or stop the service. It is restarted if a planned reload or stop is no longer safe."""
-        self._check_sites(self.change.after)
-        integration = self.change.integration
-        verb = RestartInputs.of(self.step.inputs).verb
-        if verb == "reload" and self.host.service(integration).outdated:
-            verb = "restart"
-        if verb == "stop" and self._is_service_needed():
-            verb = "restart"
-        self._run_commands(service_commands(integration, verb))
-
-    def check(self) -> None:
-        """Wait until the server completes a TLS handshake with each key; raise Conflict on timeout."""
-        integration = self.change.integration
-        clock = self.connection.clock
-        deadline = clock.monotonic() + (
-            _TOMCAT_START_SECONDS if integration.product is Product.TOMCAT else _START_SECONDS
-        )
-        # Only a failed handshake has a `fix`.
-        while failures := [finding.says for finding in handshake_findings(self.host, integration) if finding.fix]:
-            if clock.monotonic() >= deadline:
-                raise Conflict(failures[0])
-            clock.sleep(0.5)
-
-    def finish(self) -> None:
-        """Delete the backup, record the keys in use in the journal, and note the certificates for `status`."""
-        self._delete_backup(self.change.after)
-        before = self.change.before
-        if before and before.cluster_id != self.change.integration.cluster_id:
-            self.connection.journal.append(REMOVED, journal_fields(before))
-        self.connection.journal.append(
-            REMOVED if self.change.removes else APPLIED, journal_fields(self.change.integration)
-        )
-        host_name = self.change.integration.host
-        cluster_ids = {integration.cluster_id for integration in (self.change.before, self.change.after) if integration}
-        for cluster_id in cluster_ids - {""}:
-            with suppress(HsmctlError):  # the change is complete, even if another record cannot be read
-                served = as_served(self.host, read_records(self.host, host_name))
-                note_certificates(self.connection, cluster_id, host_name, served)
-
-    def _is_service_needed(self) -> bool:
+    def is_service_needed(self) -> bool:
         """Return whether the service is running, and was started since the plan or serves other sites."""
         integration = self.change.integration
         if not self.host.service(integration).processes:
@@ -258,7 +188,7 @@ class ServiceHostStep:
             raise Conflict(
                 f"{integration.host} does not have the files that the operation saved", f"no {change.saved}", hint
             )
-        installed = self._read_installed_record()
+        installed = self.read_installed_record()
         if installed not in (change.before, change.after):
             hint = "abandon the operation, and run the command again"
             raise Conflict(f"{integration} has changed", "its record has changed since the plan was made", hint)
@@ -274,7 +204,7 @@ class ServiceHostStep:
         after = self.change.after
         return bool(before and after and format_record(before) == format_record(after))
 
-    def _read_installed_record(self) -> Integration | None:
+    def read_installed_record(self) -> Integration | None:
         """Read the integration's record from the host; return None if there is none.
 
         If it has the same JSON as the plan's old or new record, the plan's object is returned, so that the two compare
@@ -308,9 +238,9 @@ class ServiceHostStep:
         change = self.change
         before_test = self.step.action in (IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
         failed_early = before_test and not change.removes
-        return not failed_early or self._read_installed_record() != change.before or self._is_repair
+        return not failed_early or self.read_installed_record() != change.before or self._is_repair
 
-    def _check_sites(self, installed: Integration | None) -> None:
+    def check_sites(self, installed: Integration | None) -> None:
         """Raise an error if the change would take requests from another site of the same server."""
         change = self.change
         if change.extends_site:
@@ -329,12 +259,12 @@ class ServiceHostStep:
                 if was_running and change.before:
                     # The restored PIN may be outdated, and a starting service would try it until its user is locked.
                     with redact_token_values(self.connection, self.host, change.before):
-                        self._run_commands(configuration_tests(change.before))
-                self._run_commands(service_commands(integration, "restart" if was_running else "stop"))
+                        self.run_commands(configuration_tests(change.before))
+                self.run_commands(service_commands(integration, "restart" if was_running else "stop"))
         except Conflict as error:
             hint = f"the previous files were restored, but the service may be down: {error}"
             hint += ". It may still use the new settings. Fix the cause and run the command again"
-        self._delete_backup(change.before)
+        self.delete_backup(change.before)
         return hint
 
     def _restore_files(self, *, touched_service: bool) -> None:
@@ -389,11 +319,11 @@ class ServiceHostStep:
         after = self.change.after
         if before and after and before.library is HsmLibrary.SUNPKCS11:
             for key in (old for old in before.keys if any(old.identity == new.identity for new in after.keys)):
-                self._open_keys().store_certificates(key)
+                self.open_keys().store_certificates(key)
         for key in self.change.replaced:
-            self._open_keys().store_certificates(key)
+            self.open_keys().store_certificates(key)
 
-    def _delete_backup(self, remaining: Integration | None) -> None:
+    def delete_backup(self, remaining: Integration | None) -> None:
         """Delete the backup, hsmctl's empty folders, and a copy of the lab's keys that is no longer needed.
 
         `lab_folder` holds that copy, and is empty unless the service uses an emulated cluster. The folder stays if
@@ -408,23 +338,219 @@ class ServiceHostStep:
         lab_folders = [integration.lab_folder] if copied and not (remaining and remaining.lab_folder) else []
         self.host.files.discard([self.change.saved, *lab_folders], own_folders(integration))
 
-    def _open_keys(self) -> ServiceKeys:
+    def open_keys(self) -> ServiceKeys:
         """Log in and return the service's keys. The login ensures that no wrong password is written to the host."""
         return open_planned_keys(self.connection, self.change)
 
-    def _run_commands(self, commands: Iterable[HostCommand]) -> None:
+    def run_commands(self, commands: Iterable[HostCommand]) -> None:
         """Run the commands on the host, with the values of the token's variables redacted from their errors."""
         with redact_token_values(self.connection, self.host, self.change.integration):
             for command in commands:
                 self.host.run(command)
 
 
-HOST_STEPS: Mapping[str, Callable[[ServiceHostStep], None]] = {
-    IntegrationAction.SAVE_FILES: ServiceHostStep.save,
-    IntegrationAction.COPY_LAB_KEYS: ServiceHostStep.copy_lab_keys,
-    IntegrationAction.WRITE_FILES: ServiceHostStep.write,
-    IntegrationAction.TEST_SERVICE: ServiceHostStep.test,
-    IntegrationAction.RESTART_SERVICE: ServiceHostStep.restart,
-    IntegrationAction.CHECK_SERVICE: ServiceHostStep.check,
-    IntegrationAction.DISCARD_SAVED: ServiceHostStep.finish,
-}
+class _HostStep(IntegrationStep):
+    """A step on the client host."""
+
+    @property
+    @override
+    def impact(self) -> Impact:
+        return Impact.FINAL if self.planned.effect is Effect.DESTROY else Impact.NONE
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        return replace(super().uses(results), clients=(IntegrationChange.of(self.planned, results).integration.host,))
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield from ()
+        change = IntegrationChange.of(self.planned, results)
+        with self.service.use(ServiceHosts).open(change.integration.host) as host:
+            return GuardedHost(self.service.connection, host, change, self.planned).run(self._work)
+
+    @abstractmethod
+    def _work(self, guarded: GuardedHost) -> None:
+        """Do the work, and raise Conflict if it fails on the host."""
+
+
+class SaveFiles(_HostStep):
+    """Backs up every file that the change can touch, in a private folder on the host."""
+
+    action = IntegrationAction.SAVE_FILES
+
+    @override
+    def _work(self, guarded: GuardedHost) -> None:
+        guarded.host.files.save(guarded.change.paths, guarded.change.saved)
+
+
+class CopyLabKeys(_HostStep):
+    """Gives the service's user its own copy of the keys of the lab."""
+
+    action = IntegrationAction.COPY_LAB_KEYS
+    logs_in = True
+
+    @override
+    def _work(self, guarded: GuardedHost) -> None:
+        integration = guarded.change.integration
+        user = CloneUser(owner=integration.user, cluster_id=integration.cluster_id, pin=guarded.open_keys().pin)
+        guarded.connection.use(LabRunner).clone_for(integration.name, integration.lab_folder, user)
+
+
+class WriteFiles(_HostStep):
+    """Writes or deletes the integration's files.
+
+    The plan's checks are repeated and the files read again, so that edits made since the plan are kept.
+    """
+
+    action = IntegrationAction.WRITE_FILES
+    logs_in = True
+
+    @property
+    @override
+    def impact(self) -> Impact:
+        return super().impact | Impact.REPLACES
+
+    @override
+    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Leave it to `_work`, which reads whose files it would replace right before it writes."""
+        return ()
+
+    @override
+    def _work(self, guarded: GuardedHost) -> None:
+        change = guarded.change
+        after = guarded.change.after
+        files = guarded.host.files
+        integration = change.integration
+        parts = parts_of(None)
+        installed = guarded.read_installed_record()
+        if after:
+            check_no_clash(after, read_records(guarded.host, after.host))
+            for precondition in preconditions_of(
+                EnvironmentChecks(guarded.connection, guarded.host, after).findings_with_access()
+            ):
+                precondition.check()
+            service_keys = guarded.open_keys()
+            values = token_values(guarded.connection, guarded.host, after)
+            check_text(after, values)
+            references = service_keys.references(after.keys) if after.library in BY_REFERENCE else None
+            parts = parts_of(after, service_keys.pin, values, references)
+        host_files = files.read(change.paths, dangling=True)
+        required(
+            *NO_FILE_REPLACED, [foreign_finding(integration, foreign_files(integration, parts, installed, host_files))]
+        ).check()
+        guarded.check_sites(installed)
+        edits = LocalEdits(integration, change.before, after, host_files)
+        required(*NO_EDIT_LOST, [edits.finding()]).check()
+        old_parts = own_parts(change.before, host_files)
+        files.write(file_changes(integration.name, old_parts, edits.merge_into(parts), host_files))
+        guarded.run_commands(key_store_commands(after) if after else ())
+
+
+class RunTests(_HostStep):
+    """Tests the certificates and the configuration."""
+
+    action = IntegrationAction.TEST_SERVICE
+    effect = Effect.WAIT
+
+    @override
+    def _work(self, guarded: GuardedHost) -> None:
+        guarded.test()
+
+
+@dataclass(frozen=True, kw_only=True)
+class RestartService(_HostStep):
+    """Restarts, reloads or stops the service. It is restarted if a planned reload or stop is no longer safe."""
+
+    action = IntegrationAction.RESTART_SERVICE
+
+    verb: str
+    """What to do with the service: restart, reload or stop."""
+
+    @override
+    def _work(self, guarded: GuardedHost) -> None:
+        guarded.check_sites(guarded.change.after)
+        integration = guarded.change.integration
+        verb = self.verb
+        if verb == "reload" and guarded.host.service(integration).outdated:
+            verb = "restart"
+        if verb == "stop" and guarded.is_service_needed():
+            verb = "restart"
+        guarded.run_commands(service_commands(integration, verb))
+
+
+class CheckService(_HostStep):
+    """Waits until the server completes a TLS handshake with each key."""
+
+    action = IntegrationAction.CHECK_SERVICE
+    effect = Effect.WAIT
+
+    @override
+    def _work(self, guarded: GuardedHost) -> None:
+        integration = guarded.change.integration
+        clock = guarded.connection.clock
+        deadline = clock.monotonic() + (
+            _TOMCAT_START_SECONDS if integration.product is Product.TOMCAT else _START_SECONDS
+        )
+        # Only a failed handshake has a `fix`.
+        while failures := [finding.says for finding in handshake_findings(guarded.host, integration) if finding.fix]:
+            if clock.monotonic() >= deadline:
+                raise Conflict(failures[0])
+            clock.sleep(0.5)
+
+
+class DiscardSaved(_HostStep):
+    """Deletes the backup, records the keys in use in the journal, and notes the certificates for `status`."""
+
+    action = IntegrationAction.DISCARD_SAVED
+
+    @override
+    def _work(self, guarded: GuardedHost) -> None:
+        guarded.delete_backup(guarded.change.after)
+        before = guarded.change.before
+        if before and before.cluster_id != guarded.change.integration.cluster_id:
+            guarded.connection.journal.append(REMOVED, journal_fields(before))
+        guarded.connection.journal.append(
+            REMOVED if guarded.change.removes else APPLIED, journal_fields(guarded.change.integration)
+        )
+        host_name = guarded.change.integration.host
+        cluster_ids = {
+            integration.cluster_id for integration in (guarded.change.before, guarded.change.after) if integration
+        }
+        for cluster_id in cluster_ids - {""}:
+            with suppress(HsmctlError):  # the change is complete, even if another record cannot be read
+                served = as_served(guarded.host, read_records(guarded.host, host_name))
+                note_certificates(guarded.connection, cluster_id, host_name, served)
+
+
+HOST_STEPS = (SaveFiles, CopyLabKeys, WriteFiles, RunTests, RestartService, CheckService, DiscardSaved)
+
+
+def host_steps(
+    change: IntegrationChange, files: FileChanges, service: ServiceState, *, stops: bool = False, kept: str = ""
+) -> Iterator[Step]:
+    """Yield the steps on the host: back up, write, test, restart, check the handshake, and delete the backup.
+
+    Args:
+        files: What is written, by path; None deletes the file.
+        kept: The end of the sentence about the files, which names what they take over from the installed ones.
+    """
+    integration = change.integration
+    yield SaveFiles().step("back up the current files, to restore them if a test fails")
+    if integration.lab_folder and not change.removes:
+        yield CopyLabKeys().step(f"give {integration.user} a copy of the lab's keys in {integration.lab_folder}")
+    write = WriteFiles().step(describe_writes(integration, files) + kept)
+    yield replace(write, effect=Effect.DESTROY, undone_by="integration apply") if change.removes else write
+    if change.tests and (service.known or not change.removes):
+        tests = " and ".join(dict.fromkeys(test.says for test in change.tests))
+        yield RunTests().step(f"test the configuration with {tests}")
+    if service.known:
+        verb = "stop" if stops else choose_service_verb(change, files, service)
+        says = f"{verb} {integration.unit}"
+        if not change.running:
+            says = f"leave {integration.unit} stopped" if change.removes else f"start {integration.unit}"
+        yield RestartService(verb=verb).step(says)
+    if integration.product in SERVERS and not change.removes:
+        says = f"check that port {integration.port} completes a TLS handshake with each key"
+        yield CheckService().step(says)
+    lab_folder_note = f" and {integration.lab_folder}" if change.removes and integration.lab_folder else ""
+    yield DiscardSaved().step(f"delete the saved files{lab_folder_note}")

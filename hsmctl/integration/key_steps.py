@@ -8,21 +8,27 @@ from __future__ import annotations
 import re
 import secrets
 import ssl
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from abc import abstractmethod
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from pathlib import Path
 
+from typing_extensions import override
+
 from hsmctl.base.errors import AlreadyExists, Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.output_files import check_outputs, write_output
+from hsmctl.base.polling import Wait
 from hsmctl.base.time_limit import seconds_left
-from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Precondition, Step
+from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.connection import Connection
+from hsmctl.integration.change_step import IntegrationStep
 from hsmctl.integration.io.certificates import (
     attach_chain,
     certificates_in,
@@ -39,8 +45,8 @@ from hsmctl.integration.rules.integration import CERTIFIED, HsmLibrary, Integrat
 from hsmctl.integration.rules.key_checks import ServiceCertificate, certificate_finding, signing_finding
 from hsmctl.integration.rules.libraries import check_algorithm
 from hsmctl.integration.rules.options import KEY_TYPES, IntegrationOptions, check_form
-from hsmctl.integration.rules.steps import IntegrationAction
-from hsmctl.integration.service_keys import ServiceKeys, name_of
+from hsmctl.integration.rules.steps import IntegrationAction, IntegrationChange
+from hsmctl.integration.service_keys import ServiceKeys, name_of, open_planned_keys
 from hsmctl.key.changing.renew import is_saved_certificate
 from hsmctl.key.io.alternative_names import alternative_names
 from hsmctl.key.io.chains import is_root
@@ -58,29 +64,6 @@ from hsmctl.token.rules.key_name import KeyName, choose
 
 _DEFAULT_DAYS = 90
 _REQUEST_FILE = replace(CSR_FILE, mode=0o644, makes_folder=True, failure=Conflict)
-
-
-@dataclass(frozen=True, kw_only=True)
-class ServiceKeyInputs(Inputs):
-    """The stored inputs of a step that works on one key."""
-
-    key: str
-    """The label of the key."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class ServiceCertificateInputs(ServiceKeyInputs):
-    """The stored inputs of a step that requests or issues a certificate. Without `ca_key` it is self-signed."""
-
-    subject: str
-    days: int
-    path: str | None = None
-    """The local file to which the certificate signing request is written."""
-    ca_key: str | None = None
-    ca_token: str | None = None
-    """The cluster or token that holds the CA's key; empty if it is where the service's keys are."""
-    ca_certificate: str | None = None
-    """The CA's certificate, followed by any others, as PEM."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -239,15 +222,14 @@ class KeyPlanner:
         stored, because the plan only writes a request and so has no certificate yet.
         """
         for key in integration.keys:
-            inputs = ServiceKeyInputs(key=key.label).stored()
             if key.identity not in self.hsm.listed:
                 says = f"create the {key.algorithm} key {key.label} in {integration.cluster_id or integration.token}"
-                yield Step(action=KeyAction.MAKE_KEY, says=says, inputs=inputs)
+                yield MakeServiceKey(key=key.label).step(says)
             if integration.product in CERTIFIED and not key.certificate:
                 yield self._certificate_step(integration, key)
             if integration.library is HsmLibrary.SUNPKCS11 and not self.options.certificates.csr_folder:
                 says = f"store the certificate of {key.label} with the key, replacing any with the same label and id"
-                yield Step(action=IntegrationAction.STORE_CERTIFICATE, says=says, inputs=inputs)
+                yield StoreCertificate(key=key.label).step(says)
 
     def _find_key(self, integration: Integration, name: str) -> ServiceKey:
         """Find the private key with this name. The generic product `pkcs11` can also use a secret key."""
@@ -340,18 +322,17 @@ class KeyPlanner:
         parse_subject(subject)
         if integration.server_names:
             alternative_names(integration.server_names)
-        inputs = ServiceCertificateInputs(key=key.label, subject=subject, days=days)
         if source.csr_folder:
             path = f"{source.csr_folder}/{integration.name}-{key.kind}.csr"
             check_outputs((Path(path), _REQUEST_FILE))
             says = f"write a certificate signing request for {subject} and {key.label} to {path}"
-            inputs = replace(inputs, path=path)
-            return Step(action=IntegrationAction.REQUEST_CERTIFICATE, says=says, inputs=inputs.stored())
+            return RequestCertificate(key=key.label, subject=subject, days=days, path=path).step(says)
         signer = f"signed by {source.ca_key}" if source.ca_key else "self-signed"
         says = f"issue a certificate for {subject} and {key.label}, for {days} days, {signer}"
+        issuing = IssueCertificate(key=key.label, subject=subject, days=days)
         if source.ca_key:
-            inputs = replace(inputs, ca_key=source.ca_key, ca_token=source.ca_token, ca_certificate=ca_pem)
-        return Step(action=IntegrationAction.ISSUE_CERTIFICATE, says=says, inputs=inputs.stored())
+            issuing = replace(issuing, ca_key=source.ca_key, ca_token=source.ca_token, ca_certificate=ca_pem)
+        return issuing.step(says)
 
     def _installed_certificate(self, key: ServiceKey) -> ServiceCertificate | None:
         """Return the certificate that a new one succeeds."""
@@ -421,98 +402,154 @@ class KeyPlanner:
         return max(candidates, key=lambda pem: read_certificates(pem, source.ca_key)[0].not_after)
 
 
-@dataclass(frozen=True, slots=True)
-class ServiceKeyStep:
-    """Runs one step of a plan for one key. Every step can be repeated after an interruption."""
+@dataclass(frozen=True, kw_only=True)
+class _KeyStep(IntegrationStep):
+    """A step that works on one key of the service's crypto user."""
 
-    connection: Connection
-    hsm: ServiceKeys
-    """The keys that the service's crypto user has on the HSM."""
-    integration: Integration
-    step: Step
-    earlier_results: StepResults
+    impact = Impact.NONE
+    logs_in = True
 
-    def create(self) -> StepResults:
-        """Create the key, unless an interrupted run has already created it."""
-        if self._key.identity not in self.hsm.listed:
-            self.hsm.generate(self._key)
+    key: str
+    """The label of the key."""
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield from ()
+        hsm, integration = self._log_in(results)
+        try:
+            return self._work(hsm, integration, results)
+        except (Conflict, UsageError) as error:
+            # Resuming cannot help: the fix needs other options and so a new plan, which reuses the created keys.
+            raise OperationFailed(error.what, error.why, error.hint) from error
+
+    @abstractmethod
+    def _work(self, hsm: ServiceKeys, integration: Integration, results: StepResults) -> StepResults:
+        """Do the work, and return results for later steps."""
+
+    def _log_in(self, results: StepResults) -> tuple[ServiceKeys, Integration]:
+        change = IntegrationChange.of(self.planned, results)
+        return open_planned_keys(self.service.connection, change), change.integration
+
+    def _key_of(self, integration: Integration) -> ServiceKey:
+        return next(key for key in integration.keys if key.label == self.key)
+
+
+class MakeServiceKey(_KeyStep):
+    """Creates the key, unless an interrupted run has already created it."""
+
+    action = KeyAction.MAKE_KEY
+
+    @override
+    def _work(self, hsm: ServiceKeys, integration: Integration, results: StepResults) -> StepResults:
+        key = self._key_of(integration)
+        if key.identity not in hsm.listed:
+            hsm.generate(key)
         return {}
 
-    def request(self) -> StepResults:
-        """Write a certificate signing request on this machine."""
-        path = Path(self._inputs.path or "")
-        write_output(path, _REQUEST_FILE, self._create_csr())
-        return {f"{self._key.kind}_csr": str(path)}
 
-    def issue(self) -> StepResults:
-        """Issue the certificate, and return it as the step's result, from which later steps take it.
+@dataclass(frozen=True, kw_only=True)
+class _CertificateStep(_KeyStep):
+    """A step that requests or issues a certificate. The empty argument in its calls is the default hash algorithm."""
 
-        The result is the PEM under a name with the key's type, such as `rsa.crt`.
-        """
-        pem = self._issue_with_ca(self._inputs.ca_key) if self._inputs.ca_key else self._issue_self_signed()
-        return {f"{self._key.kind}.crt": pem.decode()}
+    subject: str
+    days: int
 
-    def read_replaced(self) -> StepResults:
-        """Return the certificate that `store` will replace, or that an earlier attempt has replaced."""
-        pem = self.hsm.other_certificates(self._key) or self.earlier_results.get(self._replaced_name)
-        return {self._replaced_name: pem} if pem else {}
+    def _subject_for(self, integration: Integration) -> CertificateSubject:
+        return CertificateSubject(self.subject, integration.server_names)
 
-    def store(self) -> StepResults:
-        """Store the certificate and its issuers on the token, and return the replaced certificate for a rollback."""
-        self.hsm.store_certificates(self._key)
-        return {name: pem for name, pem in self.earlier_results.items() if name == self._replaced_name}
+    def _create_csr(self, hsm: ServiceKeys, integration: Integration) -> bytes:
+        """Return a certificate signing request as PEM."""
+        name = name_of(self._key_of(integration))
+        subject = self._subject_for(integration)
+        return hsm.certificates.request(hsm.replicas, name, subject, "", seconds=seconds_left()).pem
 
-    def _issue_with_ca(self, ca_key: str) -> bytes:
+
+@dataclass(frozen=True, kw_only=True)
+class RequestCertificate(_CertificateStep):
+    """Writes a certificate signing request to a file on this machine."""
+
+    action = IntegrationAction.REQUEST_CERTIFICATE
+
+    path: str = ""
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        login = super().uses(results)
+        return replace(login, files=(*login.files, self.path))
+
+    @override
+    def _work(self, hsm: ServiceKeys, integration: Integration, results: StepResults) -> StepResults:
+        path = Path(self.path)
+        write_output(path, _REQUEST_FILE, self._create_csr(hsm, integration))
+        return {f"{self._key_of(integration).kind}_csr": str(path)}
+
+
+@dataclass(frozen=True, kw_only=True)
+class IssueCertificate(_CertificateStep):
+    """Issues a certificate. Later steps take its PEM from a result with the key's type, such as `rsa.crt`."""
+
+    action = IntegrationAction.ISSUE_CERTIFICATE
+
+    ca_key: str | None = None
+    """None for a self-signed certificate."""
+    ca_token: str | None = None
+    """The cluster or token that holds the CA's key; empty if it is where the service's keys are."""
+    ca_certificate: str | None = None
+    """The CA's certificate, followed by any others, as PEM."""
+
+    @override
+    def uses(self, results: StepResults) -> Uses:
+        login = super().uses(results)
+        return replace(login, tokens=(*login.tokens, self.ca_token or ""))
+
+    @override
+    def _work(self, hsm: ServiceKeys, integration: Integration, results: StepResults) -> StepResults:
+        if self.ca_key:
+            pem = self._issue_with_ca(hsm, integration, self.ca_key)
+        else:
+            pem = self._issue_self_signed(hsm, integration)
+        return {f"{self._key_of(integration).kind}.crt": pem.decode()}
+
+    def _issue_with_ca(self, hsm: ServiceKeys, integration: Integration, ca_key: str) -> bytes:
         """Sign the certificate with the CA's key, as the crypto user of the context."""
-        inputs = self._inputs
-        connection, replicas = self.hsm.ca_access(inputs.ca_token or "")
+        connection, replicas = hsm.ca_access(self.ca_token or "")
         issuer = connection.use(CertificateIssuer)
         name = KeyName.parse(ca_key)
-        order = CertificateOrder(days=inputs.days)
-        ca_file = (inputs.ca_certificate or "").encode()
-        return issuer.issue(replicas, name, self._create_csr(), order, ca_file=ca_file, seconds=seconds_left()).chain
+        order = CertificateOrder(days=self.days)
+        ca_file = (self.ca_certificate or "").encode()
+        csr = self._create_csr(hsm, integration)
+        return issuer.issue(replicas, name, csr, order, ca_file=ca_file, seconds=seconds_left()).chain
 
-    def _issue_self_signed(self) -> bytes:
-        """Return a self-signed certificate as PEM. The empty argument is the hash algorithm, left at its default."""
-        hsm = self.hsm
-        name = name_of(self._key)
-        days = self._inputs.days
+    def _issue_self_signed(self, hsm: ServiceKeys, integration: Integration) -> bytes:
+        name = name_of(self._key_of(integration))
         return hsm.certificates.create_self_signed(
-            hsm.replicas, name, self._subject, "", days, ca=False, seconds=seconds_left()
+            hsm.replicas, name, self._subject_for(integration), "", self.days, ca=False, seconds=seconds_left()
         ).pem
 
-    def _create_csr(self) -> bytes:
-        """Return a certificate signing request as PEM.
 
-        The empty argument is the hash algorithm, left at its default.
-        """
-        hsm = self.hsm
-        return hsm.certificates.request(hsm.replicas, name_of(self._key), self._subject, "", seconds=seconds_left()).pem
+class StoreCertificate(_KeyStep):
+    """Stores the certificate and its issuers on the token. Its result is the replaced certificate, for a rollback."""
 
-    @property
-    def _inputs(self) -> ServiceCertificateInputs:
-        return ServiceCertificateInputs.of(self.step.inputs)
+    action = IntegrationAction.STORE_CERTIFICATE
 
-    @property
-    def _key(self) -> ServiceKey:
-        label = ServiceKeyInputs.of(self.step.inputs).key
-        return next(key for key in self.integration.keys if key.label == label)
+    @override
+    def before(self, results: StepResults) -> StepResults:
+        """Return the certificate that the step will replace, or that an earlier attempt has replaced."""
+        hsm, integration = self._log_in(results)
+        name = self._replaced_name(integration)
+        pem = hsm.other_certificates(self._key_of(integration)) or results.get(name)
+        return {name: pem} if pem else {}
 
-    @property
-    def _replaced_name(self) -> str:
-        return f"replaced-{self._key.kind}.crt"
+    @override
+    def _work(self, hsm: ServiceKeys, integration: Integration, results: StepResults) -> StepResults:
+        hsm.store_certificates(self._key_of(integration))
+        return {name: pem for name, pem in results.items() if name == self._replaced_name(integration)}
 
-    @property
-    def _subject(self) -> CertificateSubject:
-        return CertificateSubject(self._inputs.subject, self.integration.server_names)
+    def _replaced_name(self, integration: Integration) -> str:
+        return f"replaced-{self._key_of(integration).kind}.crt"
 
 
-KEY_STEPS: Mapping[str, Callable[[ServiceKeyStep], StepResults]] = {
-    KeyAction.MAKE_KEY: ServiceKeyStep.create,
-    IntegrationAction.REQUEST_CERTIFICATE: ServiceKeyStep.request,
-    IntegrationAction.ISSUE_CERTIFICATE: ServiceKeyStep.issue,
-    IntegrationAction.STORE_CERTIFICATE: ServiceKeyStep.store,
-}
+KEY_STEPS = (MakeServiceKey, RequestCertificate, IssueCertificate, StoreCertificate)
 
 
 def generated_label(integration: Integration, kind: str) -> str:

@@ -1,8 +1,7 @@
-"""Builds the plans of `integration apply` and `integration remove`, and dispatches their steps.
+"""Builds the plans of `integration apply` and `integration remove`.
 
 Planning only reads: it merges the options into the record, inspects the host and the HSM, and returns steps,
-preconditions and warnings. Once the operator has confirmed, `IntegrationPlans.playbook` sends each step to
-`key_steps.py` or `host_steps.py`.
+preconditions and warnings. The steps are in `key_steps.py` and `host_steps.py`.
 """
 
 from __future__ import annotations
@@ -13,23 +12,17 @@ from dataclasses import dataclass, field, replace
 
 from hsmctl.base.errors import AlreadyExists, Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.polling import Wait
-from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.playbook import checked_by_step
-from hsmctl.change.rules.impact import Impact
-from hsmctl.change.rules.operation import OperationFailed, StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
-from hsmctl.change.rules.uses import Uses
+from hsmctl.change.action import served_by
+from hsmctl.change.operations import Playbook
+from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.connection import Service
 from hsmctl.integration.edit_guards import edit_guards
 from hsmctl.integration.host_fit import add_library_settings, add_product_settings
-from hsmctl.integration.host_steps import HOST_STEPS, ServiceHostStep
+from hsmctl.integration.host_steps import HOST_STEPS, host_steps
 from hsmctl.integration.io.shell_host import ServiceHost, ServiceHosts
 from hsmctl.integration.key_steps import (
     KEY_STEPS,
     KeyPlanner,
-    ServiceCertificateInputs,
-    ServiceKeyStep,
     generated_label,
 )
 from hsmctl.integration.own_user import own_user_checks
@@ -47,14 +40,12 @@ from hsmctl.integration.rules.local_edits import NO_EDIT_LOST, LocalEdits
 from hsmctl.integration.rules.options import IntegrationOptions, check_options, check_options_fit
 from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
 from hsmctl.integration.rules.plain_text import check_text
-from hsmctl.integration.rules.steps import IntegrationAction, IntegrationChange, host_steps
+from hsmctl.integration.rules.steps import IntegrationChange
 from hsmctl.integration.rules.web_servers import CHROOT, has_site
 from hsmctl.integration.server_configuration import other_sites, serves_other_sites
-from hsmctl.integration.service_keys import ServiceKeys, find_replicas, open_keys, open_planned_keys
+from hsmctl.integration.service_keys import ServiceKeys, find_replicas, open_keys
 from hsmctl.integration.surroundings import EnvironmentChecks, preconditions_of
 from hsmctl.integration.token_environment import configured_values, token_values
-
-_STEPS_THAT_LOG_IN = (*KEY_STEPS, IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +58,7 @@ class PlannedIntegration:
 
 
 class IntegrationPlans(Service):
-    """Plans changes of integrations, and runs their steps."""
+    """Plans changes of integrations."""
 
     def apply(self, options: IntegrationOptions) -> PlannedIntegration:
         """Plan to create an integration, or to update or repair one from its record and these options.
@@ -284,67 +275,8 @@ class IntegrationPlans(Service):
         )
 
     def playbook(self) -> Playbook:
-        """Return the runner of each kind of step. An interrupted step is simply run again."""
-        # The lambda answers "has an interrupted step already happened?" with None, which means no.
-        on_hsm = Runner(self._run_key_step, lambda _, __: None, uses=_step_resources, impact=Impact.NONE)
-        on_host = replace(on_hsm, run=self._run_host_step, impact=_host_step_impact)
-        runners = {**dict.fromkeys(KEY_STEPS, on_hsm), **dict.fromkeys(HOST_STEPS, on_host)}
-        runners[IntegrationAction.WRITE_FILES] = replace(on_host, checks=checked_by_step)
-        runners[IntegrationAction.STORE_CERTIFICATE] = replace(
-            on_hsm, before=lambda step, results: self._open_key_step(step, results).read_replaced()
-        )
-        return Playbook(runners)
-
-    def _open_key_step(self, step: Step, earlier_results: StepResults) -> ServiceKeyStep:
-        change = IntegrationChange.of(step, earlier_results)
-        service_keys = open_planned_keys(self.connection, change)
-        return ServiceKeyStep(self.connection, service_keys, change.integration, step, earlier_results)
-
-    def _run_key_step(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        """Run a step that creates a key or certificate. Runners must be generators, although this one never waits."""
-        yield from ()
-        key_step = self._open_key_step(step, earlier_results)
-        try:
-            return KEY_STEPS[step.action](key_step)
-        except (Conflict, UsageError) as error:
-            # Resuming cannot help: the fix needs other options and so a new plan, which reuses the created keys.
-            raise OperationFailed(error.what, error.why, error.hint) from error
-
-    def _run_host_step(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        """Run a step on the client host. Runners must be generators, although this one never yields."""
-        yield from ()
-        change = IntegrationChange.of(step, earlier_results)
-        with self.use(ServiceHosts).open(change.integration.host) as host:
-            return ServiceHostStep(self.connection, host, change, step).run()
-
-
-def _step_resources(step: Step, earlier_results: StepResults) -> Uses:
-    """Return the local files, client hosts and tokens that a step needs.
-
-    Certificate files are not among them, because their content is in the plan. Nor is a cluster's token, because a
-    cluster is found by its id, whatever its token is called.
-    """
-    change = IntegrationChange.of(step, earlier_results)
-    integration = change.integration
-    logs_in = step.action in _STEPS_THAT_LOG_IN and not change.removes
-    token = integration.token if logs_in and not integration.cluster_id else ""
-    path = ca_token = ""
-    if step.action in (IntegrationAction.REQUEST_CERTIFICATE, IntegrationAction.ISSUE_CERTIFICATE):
-        inputs = ServiceCertificateInputs.of(step.inputs)
-        path = inputs.path or ""
-        ca_token = inputs.ca_token or ""
-    return Uses(
-        files=(change.password_file if logs_in else "", path),
-        clients=(integration.host,) if step.action in HOST_STEPS else (),
-        tokens=(token, ca_token),
-    )
-
-
-def _host_step_impact(step: Step) -> Impact:
-    impact = Impact.FINAL if step.effect is Effect.DESTROY else Impact.NONE
-    if step.action == IntegrationAction.WRITE_FILES:
-        impact |= Impact.REPLACES
-    return impact
+        """Return the kinds of step of these plans."""
+        return Playbook(actions=served_by(self, *KEY_STEPS, *HOST_STEPS))
 
 
 def _merge_options(options: IntegrationOptions, before: Integration | None) -> Integration:

@@ -1,18 +1,17 @@
-"""Plans the steps that change an integration's host, and defines the inputs that every step carries.
+"""Defines the inputs that every step of an integration carries, and decides what the steps on its host do.
 
-`plans.py` puts the steps from `host_steps` into a plan. Each step carries the whole `IntegrationChange` as strings, so
-that another process can resume the operation from the journal.
+Each step carries the whole `IntegrationChange` as strings, so that another process can resume the operation.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.change.rules.plan import Step
 from hsmctl.integration.rules.file_parts import FileChanges
 from hsmctl.integration.rules.files import paths_of
 from hsmctl.integration.rules.host import FILES_READ_ONLY_AT_START, ServiceState
@@ -60,14 +59,6 @@ class IntegrationInputs(Inputs):
     running: str
     password_file: str
     has_site: str = ""
-
-
-@dataclass(frozen=True, kw_only=True)
-class RestartInputs(Inputs):
-    """The stored inputs of the step that restarts the service."""
-
-    verb: str
-    """What to do with the service: restart, reload or stop."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -160,47 +151,7 @@ class IntegrationChange:
         return list((tests_after_removal if self.removes else configuration_tests)(self.integration))
 
 
-def host_steps(
-    change: IntegrationChange, files: FileChanges, service: ServiceState, *, stops: bool = False, kept: str = ""
-) -> Iterator[Step]:
-    """Yield the steps on the host: back up, write, test, restart, check the handshake, and delete the backup.
-
-    Args:
-        files: What is written, by path; None deletes the file.
-        kept: The end of the sentence about the files, which names what they take over from the installed ones.
-    """
-    integration = change.integration
-    yield Step(action=IntegrationAction.SAVE_FILES, says="back up the current files, to restore them if a test fails")
-    if integration.lab_folder and not change.removes:
-        yield Step(
-            action=IntegrationAction.COPY_LAB_KEYS,
-            says=f"give {integration.user} a copy of the lab's keys in {integration.lab_folder}",
-        )
-    yield Step(
-        action=IntegrationAction.WRITE_FILES,
-        says=_describe_writes(integration, files) + kept,
-        effect=Effect.DESTROY if change.removes else Effect.CHANGE,
-        undone_by="integration apply" if change.removes else "",
-    )
-    if change.tests and (service.known or not change.removes):
-        tests = " and ".join(dict.fromkeys(test.says for test in change.tests))
-        yield Step(
-            action=IntegrationAction.TEST_SERVICE, says=f"test the configuration with {tests}", effect=Effect.WAIT
-        )
-    if service.known:
-        verb = "stop" if stops else _choose_service_verb(change, files, service)
-        says = f"{verb} {integration.unit}"
-        if not change.running:
-            says = f"leave {integration.unit} stopped" if change.removes else f"start {integration.unit}"
-        yield Step(action=IntegrationAction.RESTART_SERVICE, says=says, inputs=RestartInputs(verb=verb).stored())
-    if integration.product in SERVERS and not change.removes:
-        says = f"check that port {integration.port} completes a TLS handshake with each key"
-        yield Step(action=IntegrationAction.CHECK_SERVICE, says=says, effect=Effect.WAIT)
-    lab_folder_note = f" and {integration.lab_folder}" if change.removes and integration.lab_folder else ""
-    yield Step(action=IntegrationAction.DISCARD_SAVED, says=f"delete the saved files{lab_folder_note}")
-
-
-def _describe_writes(integration: Integration, files: FileChanges) -> str:
+def describe_writes(integration: Integration, files: FileChanges) -> str:
     """Describe the files that are written and deleted; those in the integration's folder are only counted."""
     phrases = []
     for verb, is_write in (("write", True), ("delete", False)):
@@ -212,7 +163,7 @@ def _describe_writes(integration: Integration, files: FileChanges) -> str:
     return "; ".join(phrases)
 
 
-def _choose_service_verb(change: IntegrationChange, files: FileChanges, service: ServiceState) -> str:
+def choose_service_verb(change: IntegrationChange, files: FileChanges, service: ServiceState) -> str:
     """Choose whether the service is reloaded or restarted. A restart also starts a stopped service.
 
     A reload keeps connections, but also the old environment, login and the library's list of keys.
