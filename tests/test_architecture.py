@@ -61,7 +61,7 @@ INPUT_PARSERS = r"(cls|[A-Z_]\w+)\.(of|at|all_of)|\w+_of_inputs|removal_of|.*\.(
 RAW_INPUT_READERS = {
     "_names_key_with_problem": "searches all texts of any step",
     "_named_by": "searches all texts of any step",
-    "has_reason": "the runner declares the name",
+    "has_reason": "the action declares the name",
     "step_tags": "the names are the operator's",
     "typed_commands": "prints them",
     "without_waiting": "stores all but one",

@@ -407,6 +407,7 @@ class InstallCa(_ClientStep):
 
     action = AccessAction.INSTALL_CA
     impact = Impact.REPLACES
+    is_checked_in_run = True
 
     path: str
     pem: str | None = None
@@ -417,11 +418,6 @@ class InstallCa(_ClientStep):
     """The id of the certificate's cluster; None if the step is part of one that has checked who uses the file."""
     switches: str | None = None
     """Set if the plan also gives the host that cluster's addresses."""
-
-    @override
-    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
-        """Leave it to `run`, which reads who uses the file right before it writes."""
-        return ()
 
     @override
     def run(self, results: StepResults) -> Wait[StepResults]:

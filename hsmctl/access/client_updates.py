@@ -39,7 +39,7 @@ from hsmctl.change.rules.client_options import ALLOW_STALE
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import ClusterAddresses
 from hsmctl.change.rules.uses import Uses
@@ -372,6 +372,7 @@ class UpdateClients(Action[ClientUpdates]):
     action = AccessAction.UPDATE_CLIENTS
     permissions = ("cloudhsm:DescribeClusters",)
     impact = Impact.REPLACES
+    is_checked_in_run = True
     is_repeatable = True
     reasons: ClassVar[Mapping[str, str]] = {ALLOW_STALE: "allow_failure"}
 
@@ -392,11 +393,6 @@ class UpdateClients(Action[ClientUpdates]):
         if cls.of(step.inputs).leaving:
             step = with_check_of_deletion(step, plan)
         return replace(step, inputs={**step.inputs, "allow_failure": ""})
-
-    @override
-    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterable[Precondition]:
-        """`run` reads whose entries it would replace, right before it writes."""
-        return ()
 
     @override
     def uses(self, results: StepResults) -> Uses:

@@ -51,6 +51,8 @@ class Action(Inputs, ABC, Generic[ServiceT]):
 
     is_repeatable: ClassVar[bool] = False
     """Whether doing it twice does no harm, so that it needs no `look`. A step that only waits always is."""
+    is_checked_in_run: ClassVar[bool] = False
+    """Whether `run` itself reads whose files it would replace, right before it writes, so that it needs no `checks`."""
     fresh_checks: ClassVar[bool] = False
     """Whether the step is stopped if its checks have become too old, for example because the machine slept. The age is
     tested at each progress text, so `run` must yield one right before its change, and none after."""
@@ -98,7 +100,7 @@ class Action(Inputs, ABC, Generic[ServiceT]):
 
         It gets the unfinished steps of its kind, of which it is the first. It calls the function that made the
         planner's checks, and may raise Conflict as that does. Checks with a `key` are ignored, because their readers
-        repeat them. A step that affects others must define it, if only to say that `run` checks right before it writes.
+        repeat them. A step that affects others must define it, unless it `is_checked_in_run`.
         """
         return ()
 

@@ -23,7 +23,6 @@ from hsmctl.base.text_format import list_numbers, shell_word
 from hsmctl.change.operation_run import OperationRun, run_without_lock
 from hsmctl.change.playbook import Playbook as Playbook
 from hsmctl.change.playbook import Reader as Reader
-from hsmctl.change.playbook import Runner as Runner
 from hsmctl.change.rules.event import ENDED_EARLY, Event, OperationFinished
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, OperationFailed, OperationState, new_operation, operations

@@ -6,7 +6,7 @@ comes, and run those plans' steps directly.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -33,7 +33,7 @@ from hsmctl.change.operations import Playbook, check_preconditions
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.change.rules.shared_inputs import StepAccess, StepUser
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
@@ -150,13 +150,9 @@ class _ClientSetup(_HostAction):
     """A step that sets up a client host."""
 
     impact = Impact.REPLACES
+    is_checked_in_run = True
 
     client: ClientInputs
-
-    @override
-    def checks(self, steps: Sequence[Step], operation: Operation) -> Iterable[Precondition]:
-        """`run` reads whose files it would replace, right before it writes."""
-        return ()
 
     @override
     def run(self, results: StepResults) -> Wait[StepResults]:

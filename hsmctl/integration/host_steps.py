@@ -7,7 +7,7 @@ on the host, `GuardedHost` rolls back the files and the service.
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -17,8 +17,8 @@ from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.polling import Wait
 from hsmctl.change.rules.impact import Impact
-from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
-from hsmctl.change.rules.plan import Effect, Precondition, Step
+from hsmctl.change.rules.operation import OperationFailed, StepResults
+from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Connection
 from hsmctl.integration.change_step import IntegrationStep
@@ -403,17 +403,13 @@ class WriteFiles(_HostStep):
     """
 
     action = IntegrationAction.WRITE_FILES
+    is_checked_in_run = True
     logs_in = True
 
     @property
     @override
     def impact(self) -> Impact:
         return super().impact | Impact.REPLACES
-
-    @override
-    def checks(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
-        """Leave it to `_work`, which reads whose files it would replace right before it writes."""
-        return ()
 
     @override
     def _work(self, guarded: GuardedHost) -> None:

@@ -120,7 +120,7 @@ class KmsKeys(Service):
             _check_unusable(key),
             check_not_recently_used(key, self.use(KmsKeyReader).last_use(key), self.clock.now()),
         )
-        step = DeleteKey(days=days, cluster_id=key.cluster_id or None).step(
+        step = ScheduleKeyDeletion(days=days, cluster_id=key.cluster_id or None).step(
             f"delete {key.name} in {days} days", *preconditions
         )
         return self._single_step_plan(
@@ -140,7 +140,9 @@ class KmsKeys(Service):
 
     def actions(self) -> dict[str, ServedAction]:
         """Return the kinds of step that change a KMS key."""
-        return served_by(self, CreateKey, WaitForKey, CreateAlias, EnableKey, DisableKey, DeleteKey, UndeleteKey)
+        return served_by(
+            self, CreateKey, WaitForKey, CreateAlias, EnableKey, DisableKey, ScheduleKeyDeletion, UndeleteKey
+        )
 
     def readers(self) -> Mapping[str, Reader]:
         """Return the functions that check the preconditions of a deletion again, just before its step."""
@@ -328,7 +330,7 @@ class DisableKey(KmsKeyStep):
 
 
 @dataclass(frozen=True, kw_only=True)
-class DeleteKey(KmsKeyStep):
+class ScheduleKeyDeletion(KmsKeyStep):
     """Schedules the deletion of a key."""
 
     action = KmsAction.DELETE_KMS_KEY

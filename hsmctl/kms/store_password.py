@@ -189,7 +189,7 @@ class StorePasswords(Service):
 
 
 @dataclass(frozen=True, kw_only=True)
-class _AdminAction(Action[StorePasswords]):
+class _AdminLoginAction(Action[StorePasswords]):
     """A step for which the admin logs in."""
 
     access: AdminAccess
@@ -203,7 +203,7 @@ class _AdminAction(Action[StorePasswords]):
         return self.service.use(Admins).login_secrets(self.access)
 
 
-class ProveAdminLogin(_AdminAction):
+class ProveAdminLogin(_AdminLoginAction):
     """Tests the admin's login, so that a wrong password shows before the outage begins."""
 
     action = ClusterAction.PROVE_LOGIN
@@ -217,7 +217,7 @@ class ProveAdminLogin(_AdminAction):
 
 
 @dataclass(frozen=True, kw_only=True)
-class SetKmsUser(_AdminAction):
+class SetKmsUser(_AdminLoginAction):
     """Creates kmsuser where it is missing and sets its password, which also unlocks it."""
 
     action = KmsAction.SET_KMS_USER
@@ -240,7 +240,7 @@ class SetKmsUser(_AdminAction):
 
 
 @dataclass(frozen=True, kw_only=True)
-class PasswordForKms(_AdminAction):
+class PasswordForKms(_AdminLoginAction):
     """A step that gives KMS the password. Unless that is typed, a resumed one sets it again as the admin."""
 
     impact = Impact.NONE

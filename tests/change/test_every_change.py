@@ -254,7 +254,7 @@ def records(all_trials):
 
 def test_the_journal_has_every_kind_of_step(records, tmp_path):
     connection = KmsWorld(tmp_path).hsmctl()
-    known = {action for noun in _PLAYBOOKS for action in playbook_of(connection, noun).runners}
+    known = {action for noun in _PLAYBOOKS for action in playbook_of(connection, noun).actions}
     stored = {step.action for operation in operations(records) for step in operation.plan.steps}
     assert known - stored == STEPS_WITHOUT_SCENE.keys()
 

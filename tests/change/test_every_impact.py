@@ -3,6 +3,7 @@
 What a command does is taken from the requests that it sends, not from the declarations.
 """
 
+import inspect
 import re
 
 import pytest
@@ -15,7 +16,7 @@ from support.kms.kms_world import KmsWorld
 
 from hsmctl.app.plans import _PLAYBOOKS, playbook_of
 from hsmctl.base.errors import ExitCode
-from hsmctl.change.playbook import checked_by_step
+from hsmctl.change.action import Action
 from hsmctl.change.rules.impact import AFFECTS_OTHERS, Impact
 from hsmctl.change.rules.plan import Effect
 
@@ -94,13 +95,12 @@ def assert_declared(step, playbook) -> None:
 @pytest.mark.sample(law=3)
 def test_every_action_declares_its_impact(tmp_path):
     connection = KmsWorld(tmp_path).hsmctl()
-    runners = [entry for noun in _PLAYBOOKS for entry in playbook_of(connection, noun).runners.items()]
-    assert [action for action, runner in runners if runner.impact is None] == []
-    assert {action for action, runner in runners if runner.checks is checked_by_step} == READ_OTHERS_THEMSELVES.keys()
-    unchecked = {
-        action: runner.impact for action, runner in runners if not runner.checks and not callable(runner.impact)
-    }
-    assert [action for action, impact in unchecked.items() if impact & AFFECTS_OTHERS] == []
+    kinds = [served.kind for noun in _PLAYBOOKS for served in playbook_of(connection, noun).actions.values()]
+    assert [kind.action for kind in kinds if inspect.isabstract(kind)] == []
+    assert {kind.action for kind in kinds if kind.is_checked_in_run} == READ_OTHERS_THEMSELVES.keys()
+    unchecked = [kind for kind in kinds if kind.checks is Action.checks and not kind.is_checked_in_run]
+    fixed_impacts = {kind.action: kind.impact for kind in unchecked if isinstance(kind.impact, Impact)}
+    assert [action for action, impact in fixed_impacts.items() if impact & AFFECTS_OTHERS] == []
 
 
 def test_every_verb_on_the_lists_of_destructive_advice_is_advised():

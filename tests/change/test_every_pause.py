@@ -9,6 +9,7 @@ from change.test_every_impact import lose_an_hsm
 from support.changes import scenes
 from support.changes.meanwhile import Pause, connect, happen, interrupt
 from support.changes.scenes import BACKUP, END, HOLD, SCENES, RealTokens, Scene, run
+from support.changes.stand_in_steps import altered
 from support.changes.world_state import state_of
 from support.world import CLUSTER
 
@@ -171,13 +172,13 @@ def test_a_cause_that_arises_before_a_resume_refuses_the_change(scene, tmp_path)
 def test_a_harmless_change_resumes_and_repeats_every_check(scene, tmp_path):
     repeated = set()
 
-    def noting(runner):
-        def checks(steps, operation):
-            results = list(runner.checks(steps, operation))
+    def noting(served):
+        def checks(step, steps, operation):
+            results = list(served.kind.for_step(step, served.service).checks(steps, operation))
             repeated.update(check.what for check in results)
             return results
 
-        return replace(runner, checks=checks) if runner.checks else runner
+        return altered(served, checks=checks)
 
     with scene.set_up(tmp_path / "world") as world:
         dry_run = run(world, interrupt(world, scene.line) + " --dry-run")
@@ -185,7 +186,7 @@ def test_a_harmless_change_resumes_and_repeats_every_check(scene, tmp_path):
         connection = connect(world)
         operation = connection.operations.all()[-1]
         playbook = playbook_of(connection, operation.plan.noun)
-        playbook = replace(playbook, runners={action: noting(runner) for action, runner in playbook.runners.items()})
+        playbook = replace(playbook, actions={action: noting(served) for action, served in playbook.actions.items()})
         list(connection.operations.resume(operation.operation_id, playbook, confirmed=True))
     made_once = {check.what for check in operation.plan.checks if not check.key} - repeated
     assert [what for what in made_once if not re.search("|".join(NOT_REPEATED), what)] == []

@@ -17,8 +17,9 @@ from hsmctl.app.plan_secrets import PlanSecrets
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import PinRefused, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind
+from hsmctl.change.action import Action
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import StepState, new_operation
-from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.key.copying.replicate import KeyReplication, Replication
 
 NEW = "horse-41x-battery"
@@ -106,11 +107,10 @@ def test_no_login_is_tried_for_a_step_that_may_have_changed_the_password(tmp_pat
 
 @pytest.mark.parametrize("noun", ["user", "quorum", "mtls"])
 def test_every_step_of_an_admin_names_its_secrets(noun: str, tmp_path: Path) -> None:
-    runners = playbook_of(World().hsmctl(folder=tmp_path), noun).runners
-    without_secrets = type(next(iter(runners.values())))(run=None).secrets
-    of_admins = {action: runner for action, runner in runners.items() if runner.uses is admin_uses}
-    assert of_admins
-    assert [action for action, runner in of_admins.items() if runner.secrets is without_secrets] == []
+    kinds = [served.kind for served in playbook_of(World().hsmctl(folder=tmp_path), noun).actions.values()]
+    through_cli = [kind for kind in kinds if isinstance(kind.impact, Impact) and Impact.THROUGH_CLI in kind.impact]
+    assert through_cli
+    assert [kind.action for kind in through_cli if kind.secrets is Action.secrets] == []
 
 
 def test_only_a_typed_secret_that_was_refused_is_asked_for_again() -> None:

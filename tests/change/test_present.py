@@ -11,6 +11,7 @@ from support.changes import scenes
 from support.changes.failing_reads import Requests
 from support.changes.meanwhile import Pause, connect, happen, interrupt
 from support.changes.scenes import BACKUP, END, HOLD, REMOVE, REPLACE, Scene, run
+from support.changes.stand_in_steps import altered
 from support.command_run import hsmctl
 from support.world import CLUSTER, HSMS
 
@@ -160,7 +161,7 @@ def test_checks_that_outlast_a_quorum_token_do_not_use_up_every_token(world):
         FileBundles().write("approve.json", bundle)
         approvals.append(bundle)
 
-    def check_slowly(_steps, _operation):
+    def check_slowly(*_):
         sleep(11 * 60)
         return ()
 
@@ -168,16 +169,16 @@ def test_checks_that_outlast_a_quorum_token_do_not_use_up_every_token(world):
     world.clock.sleep = approve
     connection = connect(world)
     playbook = playbook_of(connection, "user")
-    runners = {action: replace(runner, checks=check_slowly) for action, runner in playbook.runners.items()}
+    actions = {action: altered(served, checks=check_slowly) for action, served in playbook.actions.items()}
     operation_id = connection.operations.all()[-1].operation_id
-    list(connection.operations.resume(operation_id, replace(playbook, runners=runners), confirmed=True))
+    list(connection.operations.resume(operation_id, replace(playbook, actions=actions), confirmed=True))
     assert len(approvals) == 2
 
 
-def test_the_hold_of_a_cluster_deletion_is_the_first_check_of_its_step(world):
+def test_the_hold_of_a_cluster_deletion_is_the_first_check_of_its_plan(world):
     scenes.without_hsms(world)
     plan = json.loads(run(world, "cluster delete --dry-run -o json").out)["data"]
-    assert "on hold" in plan["steps"][0]["preconditions"][0]["what"]
+    assert "on hold" in plan["preconditions"][0]["what"]
 
 
 def test_the_hold_of_an_hsm_removal_is_the_first_check_of_the_plan(world):
@@ -249,7 +250,9 @@ def test_an_edit_of_addresses_spares_a_host_that_has_gone_to_another_cluster(wor
     resume = interrupt(world, "client configure app1")
     started = world.journal.written[-1]
     first, *_, check = started["plan"].steps
-    edit = replace(first, action="edit-client-addresses")
+    edit = replace(
+        first, action="edit-client-addresses", inputs={**first.inputs, "path": "/etc/cloudhsm.cfg", "cluster": CLUSTER}
+    )
     started["plan"] = replace(started["plan"], steps=(edit, check))
     scenes.host_of_another_cluster(world)
     assert "app1 serves" in run(world, resume).err

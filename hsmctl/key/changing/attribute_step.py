@@ -233,12 +233,11 @@ def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes
     Each new value is stored under `set:NAME`: a label or an id in hex, a flag as `True` or `False`.
     """
     change = ChangeInputs(place=token.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})))
-    step = ChangeKey(change=change).step(says)
-    inputs = {**key_inputs(key), **token.inputs, **step.inputs, **search_inputs(key)}
+    inputs = {**key_inputs(key), **token.inputs, **change.stored(), **search_inputs(key)}
     for name, value in wanted.items():
         inputs[f"set:{name}"] = value.hex() if isinstance(value, bytes) else str(value)
     group = f"{why} {kind_of(key)}" if why else ""
-    return replace(step, inputs=inputs, group=group, key_label=key.title)
+    return replace(ChangeKey(change=change).step(says), inputs=inputs, group=group, key_label=key.title)
 
 
 def _set_on_token(token: Token, key: Key, wanted: Mapping[str, bool | bytes]) -> None:
