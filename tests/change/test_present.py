@@ -250,9 +250,8 @@ def test_an_edit_of_addresses_spares_a_host_that_has_gone_to_another_cluster(wor
     resume = interrupt(world, "client configure app1")
     started = world.journal.written[-1]
     first, *_, check = started["plan"].steps
-    edit = replace(
-        first, action="edit-client-addresses", inputs={**first.inputs, "path": "/etc/cloudhsm.cfg", "cluster": CLUSTER}
-    )
+    edit_inputs = {"path": "/etc/cloudhsm.cfg", "cluster": CLUSTER, "addresses": "10.0.0.1"}
+    edit = replace(first, action="edit-client-addresses", inputs={**edit_inputs, **first.inputs})
     started["plan"] = replace(started["plan"], steps=(edit, check))
     scenes.host_of_another_cluster(world)
     assert "app1 serves" in run(world, resume).err
