@@ -26,7 +26,7 @@ import hsmctl
 from hsmctl.app.commands.help import CHAPTERS
 from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.manual_pages import SECTIONS, anchor, manual_text
+from hsmctl.base.manual_pages import DEVELOPER_PAGES, SECTIONS, anchor, manual_text
 from hsmctl.base.settings.keys import CLIENT_KEYS, CONTEXT_KEYS, TOKEN_KEYS, UI_KEYS
 from hsmctl.cluster.io.certificate_chain import PUBLISHED_ROOTS
 from hsmctl.net.rules.finding import FindingCode
@@ -38,7 +38,7 @@ MANUAL = Path(hsmctl.__file__).parent / "manual"
 PAGES = {path.stem: path.read_text() for path in sorted(MANUAL.glob("*.md"))}
 TEXTS = PAGES | {"README": (Path(__file__).parents[2] / "README.md").read_text()}
 RELEASED_COMMITS = re.findall(r"\b([0-9a-f]{7})[0-9a-f]?\b", PAGES["releasing"])
-ADD_KEYS = ("lab", "keys", "key-tasks", "README")
+ADD_KEYS = ("lab", "keys", "certificates", "key-tasks", "README")
 """These run last, because the others show the number of keys in a new lab. The README replaces the lab."""
 HAS_OWN_CONTEXT = "key-tasks"
 """This page makes an ordinary context."""
@@ -114,14 +114,19 @@ def test_the_source_names_releases_and_no_commits() -> None:
     assert not [commit for commit in RELEASED_COMMITS if any(commit in source for source in sources)]
 
 
-@pytest.mark.parametrize("name", sorted(PAGES.keys() - {"index"}))
+@pytest.mark.parametrize("name", sorted(PAGES.keys() - {"index", *DEVELOPER_PAGES}))
 def test_the_index_says_what_each_page_is_for(name: str) -> None:
     assert f"({name}.md): {PAGES[name].splitlines()[2]}" in PAGES["index"], "run scripts/manual"
 
 
 def test_help_lists_every_page() -> None:
     listed = [name for names in CHAPTERS.values() for name in names]
-    assert sorted(listed) == sorted(PAGES)
+    assert sorted([*listed, *DEVELOPER_PAGES]) == sorted(PAGES)
+
+
+def test_the_page_for_contributors_leads_to_the_developers_pages() -> None:
+    page = (MANUAL.parents[1] / ".github" / "CONTRIBUTING.md").read_text()
+    assert set(DEVELOPER_PAGES) <= set(re.findall(r"\(\.\./hsmctl/manual/([\w-]+)\.md\)", page)) <= set(PAGES)
 
 
 @pytest.mark.parametrize("name", TEXTS)

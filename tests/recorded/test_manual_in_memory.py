@@ -210,7 +210,7 @@ def test_allow_reading_a_password(reader):
     reader.follow()
 
 
-@compares_output("connect", "Do without a user's password")
+@compares_output("passwords", "Do without a user's password")
 def test_do_without_a_password(tmp_path):
     shaped_reader(situations.BESIDE_COUNTED_USER, tmp_path).follow()
 

@@ -220,6 +220,7 @@ def test_unattended_use(lab: Rehearsal) -> None:
     page = ManualPage("passwords", lab, CONFIG)
     page.replacements["ROLE"] = "provisioner"
     page.leave_out("operation resume ID")  # tests/access/test_password_change.py interrupts the change
+    page.leave_out("count_only_users payments", "sync check orders")  # test_manual_in_memory.py has that user
     page.follow()
     page.type("hsmctl -c prod user create ann --role crypto-user --cluster restored --sink ssm:/hsm/ann")
 

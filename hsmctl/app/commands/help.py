@@ -31,16 +31,15 @@ from hsmctl.host.rules.error_explanation import Explanation, explain
 SCHEMAS = MANUAL.parent / "schemas"
 CHAPTERS = {
     "Get started": ("installation", "lab", "ui", "connect", "first-cluster", "changes"),
-    "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "troubleshooting", "incidents"),
+    "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "certificates", "troubleshooting", "incidents"),
     "Monitors and alerts": ("monitoring", "prometheus", "runbook"),
     "Administration": ("hsm-deletion", "client-hosts", "users", "recovery", "acceptance"),
     "Security": ("permissions", "passwords", "hardening", "posture", "security"),
     "Larger setups": ("several-clusters", "team", "terraform"),
     "Applications": ("integrations", "kms"),
     "Reference": ("index", "glossary", "commands", "configuration", "output", "limits", "figures", "upgrading"),
-    "Development": DEVELOPER_PAGES,
 }
-"""The order in which pages are listed."""
+"""The order in which the pages for operators are listed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -167,7 +166,8 @@ def _topic_lines(topics: tuple[HelpTopic, ...], page: Page) -> Iterator[str]:
         for name in names:
             yield from wrap_words(f"  {name}", summaries[name].split(), page.width or sys.maxsize, indent)
         yield ""
-    yield from wrap_words("Sections:", ", ".join(SECTIONS).split(), page.width or sys.maxsize, indent)
+    for title, names in (("Sections:", tuple(SECTIONS)), ("For developers:", DEVELOPER_PAGES)):
+        yield from wrap_words(title, ", ".join(names).split(), page.width or sys.maxsize, indent)
     yield ""
     yield "Read a page or a section with: hsmctl help TOPIC"
 
