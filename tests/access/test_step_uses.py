@@ -18,6 +18,7 @@ from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
+from hsmctl.change.rules.plan import Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.cluster.io.ca_signing import create_ca
@@ -25,10 +26,22 @@ from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.key_place import normalize_key_place
 
+_TEXT_INPUTS = "name key reference user shared everybody component options path addresses certificate"
+_REQUIRED_INPUTS = {
+    **dict.fromkeys(_TEXT_INPUTS.split(), "any"),
+    "cluster": world.CLUSTER,
+    "role": "admin",
+    "service": "user",
+    "value": "2",
+    "level": "none",
+}
+
 
 def test_an_admin_uses_keys_bundle_and_host() -> None:
     access = AdminAccess(cluster_id=world.CLUSTER, host="web", admin_key="pkcs11:token=vault;object=a", bundle="/b")
-    step = access.step(AccessAction.ENROL_MFA, "enrol", key=normalize_key_place("anna.pem"))
+    step = Step(
+        action=AccessAction.ENROL_MFA, says="enrol", inputs={**access.stored(), "key": normalize_key_place("anna.pem")}
+    )
     assert admin_uses(step, {}) == Uses(files=(f"{Path.cwd()}/anna.pem", "/b"), clients=("web",), tokens=("vault",))
 
 
@@ -39,11 +52,14 @@ def test_a_pin_in_a_uri_does_not_reach_a_plan() -> None:
 
 @pytest.mark.parametrize("noun", ["user", "quorum", "mtls", "client", "sync"])
 def test_every_step_on_a_client_host_names_it(noun: str, tmp_path: Path) -> None:
-    for action, runner in playbook_of(world.World().hsmctl(folder=tmp_path), noun).runners.items():
+    playbook = playbook_of(world.World().hsmctl(folder=tmp_path), noun)
+    assert playbook.actions
+    access = AdminAccess(cluster_id=world.CLUSTER, host="web")
+    for action in playbook.actions:
         if action in (AccessAction.ADMIT_HOST, AccessAction.REVOKE_HOST, SAVE_SETTINGS):  # these use no host
             continue
-        step = AdminAccess(cluster_id=world.CLUSTER, host="web").step(action, "", cluster=world.CLUSTER)
-        assert runner.uses(step, {}).clients == ("web",), action
+        step = Step(action=action, says="", inputs={**_REQUIRED_INPUTS, **access.stored()})
+        assert playbook.action(step).uses({}).clients == ("web",), action
 
 
 def test_client_certificates_have_absolute_paths() -> None:

@@ -70,7 +70,7 @@ COMMANDS = {
     "sync.diff@1": ["sync", "diff", HSMS[0], HSMS[1]],
     "sync.history@1": ["sync", "history"],
     "sync.report@1": ["sync", "report"],
-    "sync.evidence@1": ["sync", "evidence", "--file", "{folder}/evidence.json"],
+    "sync.evidence@1": ["sync", "evidence", "--out", "{folder}/evidence.json"],
     "sync.canary@1": ["sync", "canary"],
     "sync.dismiss@1": ["sync", "dismiss", "app1", "--reason", "retired"],
     "sync.hold.list@1": ["sync", "hold", "list"],
@@ -79,8 +79,8 @@ COMMANDS = {
     "net.explain@1": ["net", "explain", "--client", "10.0.0.9"],
     "net.links@1": ["net", "links", "--client", "10.0.0.9"],
     "net.exposure@1": ["net", "exposure"],
-    "net.collect@1": ["net", "collect", "--client", "10.0.0.9", "-o", "{folder}/net.json"],
-    "net.probe@1": ["net", "probe", "--local", "--deadline", "1s"],
+    "net.collect@1": ["net", "collect", "--client", "10.0.0.9", "--out", "{folder}/net.json"],
+    "net.probe@1": ["net", "probe", "--local", "--timeout", "1s"],
     "lab.up@1": ["lab", "up"],
     "lab.status@1": ["lab", "status"],
     "lab.env@1": ["lab", "env"],
@@ -154,7 +154,7 @@ def views() -> Iterator[View[Any]]:
     """Every view of the modules with commands."""
     root = Path(package.__file__).parent
     names = sorted(f"hsmctl.{path.parents[1].name}.commands.{path.stem}" for path in root.glob("*/commands/*.py"))
-    parts = [import_module(name) for name in names if not name.endswith("__init__")]
+    parts = [import_module(name) for name in (*names, "hsmctl.cli.parked") if not name.endswith("__init__")]
     found = {id(each): each for part in parts for each in vars(part).values() if isinstance(each, View)}
     yield from found.values()
 

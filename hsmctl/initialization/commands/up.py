@@ -11,6 +11,7 @@ from functools import partial
 
 import click
 
+from hsmctl.app import plans
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
@@ -45,14 +46,8 @@ from hsmctl.connection import Connection
 from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
 from hsmctl.initialization.commands.init import authority_options, identity_options, unreachable_option
 from hsmctl.initialization.rules.up_steps import NOUN, group_steps_by_stage
+from hsmctl.initialization.up_actions import KEYS_UNCHECKED, LOGIN_UNTESTED, NOT_SET_UP, PASSWORDS_REFUSED, USERS_ABSENT
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT
-from hsmctl.initialization.up_playbook import (
-    KEYS_UNCHECKED,
-    LOGIN_UNTESTED,
-    NOT_SET_UP,
-    PASSWORDS_REFUSED,
-    USERS_ABSENT,
-)
 from hsmctl.initialization.up_resumption import UpResumption, has_same_options
 from hsmctl.password.passwords import SINK_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
@@ -184,7 +179,7 @@ def up(
     if earlier and connection.use(UpResumption).should_resume(earlier, request):
         session.out.say(f"{earlier.plan.title}: {pluralize(len(earlier.left), 'step')} left")
         confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
-        events = operations.resume(earlier.operation_id, session.areas.playbook(connection, NOUN), confirmed=True)
+        events = operations.resume(earlier.operation_id, plans.playbook_of(connection, NOUN), confirmed=True)
         return _finish(session, earlier.plan, events, None, save=options.save)
     if options.dry_run and session.hand_over is None:
         earlier = connection.use(UpResumption).find_replaced(request)
@@ -193,7 +188,7 @@ def up(
         session.out.say(f"this plan replaces the interrupted operation {earlier.operation_id}")
     # No step is missing, so nothing is confirmed; only the checks run, and new settings are saved or suggested.
     if runs_here and not plan.steps:
-        check_preconditions(operations.with_preconditions(plan, session.areas.playbook(connection, NOUN), earlier))
+        check_preconditions(operations.with_preconditions(plan, plans.playbook_of(connection, NOUN), earlier))
         _abandon_replaced(connection, earlier)
         warnings = (*plan.warnings, *settle_settings(session, plan, save=options.save))
         return _show_result(session, name, plan.target, None, {}, warnings)

@@ -16,11 +16,10 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import section_if_needed
 from hsmctl.base.errors import Conflict, Denied, MfaRequired, UsageError
-from hsmctl.base.secret import Prompt, PromptKind, Secret, is_stored
+from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.settings.hints import FILE
 from hsmctl.change.rules.event import AfterPause
 from hsmctl.change.rules.new_settings import NewSettings
-from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.change.rules.step_secret import PROMPT_SECONDS, StepSecret
@@ -103,10 +102,6 @@ class Admins(Service):
         ):
             yield console, session
 
-    def secrets(self, step: Step, _: Operation, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
-        """Return the secrets that the operator may have to type so that the admin of `step` can log in."""
-        return self.login_secrets(AdminAccess.of(step.inputs), role)
-
     def login_secrets(self, access: AdminAccess, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
         """Yield the passphrase of the admin's MFA key, and the password unless it is stored.
 
@@ -120,8 +115,7 @@ class Admins(Service):
 
         if access.admin_key:
             yield self.mfa_secret(access)
-        source = self.connection.context_of(access.cluster_id).password_source(access.admin)
-        if not access.admin_sink and not is_stored(source):
+        if not access.admin_sink and not self.connection.logins.is_stored_for_change(access.admin, access.cluster_id):
             yield StepSecret(read=partial(self.password, access), test=log_in, turn=1)
 
     def key_secret(self, place: str) -> StepSecret:
