@@ -170,7 +170,10 @@ def test_a_file_of_other_text_does_not_become_a_key(encoding, why):
         secret_bytes(b"no key!", encoding, (16, 32))
 
 
-@pytest.mark.parametrize("value", ["000dc192c907617129c3b52f9a5b24a2", "0a00456502a75334f247ceabcc3746c9"])
+@pytest.mark.parametrize(
+    "value",
+    ["000dc192c907617129c3b52f9a5b24a2", "0a00456502a75334f247ceabcc3746c9", "fffe00928907610029c3b52f9a5b24a2"],
+)
 def test_random_bytes_that_begin_like_utf_16_are_the_key(value):
     assert secret_bytes(bytes.fromhex(value), "auto", (16, 32)) == bytes.fromhex(value)
 
@@ -184,6 +187,16 @@ def test_a_key_in_utf_16_is_refused_unless_its_bytes_are_meant(text, encoding):
     with pytest.raises(UsageError, match="zero bytes"):
         KeyFormats().parse(data, "generic", Secret, encoding=encoding)
     assert KeyFormats().parse(data, "generic", Secret, encoding="raw").template["value"] == data
+
+
+@pytest.mark.parametrize(
+    ("text", "saved_as"),
+    [(f"{KEK.hex()}\r\n", "utf-32-le"), (KEK.hex(), "utf-32-be"), ("für-geheimer-Schlüssel", "utf-16-le")],
+    ids=["UTF-32", "big-endian UTF-32", "no line end"],
+)
+def test_a_text_key_with_a_byte_order_mark_and_zero_bytes_is_refused(text, saved_as):
+    with pytest.raises(UsageError, match="zero bytes"):
+        KeyFormats().parse(f"\ufeff{text}".encode(saved_as), "generic", Secret)
 
 
 def test_random_bytes_that_end_like_utf_16_are_the_key():

@@ -6,7 +6,7 @@ file that can be read in two ways is refused until the operator gives --encoding
 
 from __future__ import annotations
 
-from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
+from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE, BOM_UTF32_BE
 from collections.abc import Sequence
 
 from hsmctl.base.errors import UsageError
@@ -82,9 +82,11 @@ def _detect_and_decode(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
 
 
 def _is_line_in_utf_16(data: bytes) -> bool:
-    """Recognize a line outside ASCII, which would otherwise become the key with its zero bytes."""
-    has_second_sign = data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) or data.count(0) > 1
-    return data.endswith((b"\n\0", b"\0\n")) and has_second_sign
+    """Recognize a line outside ASCII or in UTF-32, which would otherwise become the key with its zero bytes."""
+    has_mark = data.startswith((BOM_UTF16_LE, BOM_UTF16_BE, BOM_UTF32_BE))
+    if data.endswith((b"\n\0", b"\0\n")):
+        return has_mark or data.count(0) > 1
+    return has_mark and 4 * data.count(0) > len(data)
 
 
 def _is_line_of_text(data: bytes) -> bool:
