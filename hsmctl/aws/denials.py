@@ -7,8 +7,6 @@ mended by attaching one of hsmctl's policies.
 
 from __future__ import annotations
 
-from hsmctl.aws.iam_policy import DANGEROUS_ACTIONS, OWN_NETWORK_ONLY
-
 _CONTROL_POLICY = "service control policy"
 _DENY_STATEMENT = "Deny statement"
 _EXPLICIT = "explicit deny"
@@ -49,6 +47,8 @@ def denial_hint(message: str, if_not_allowed: str) -> str:
     if policy != _DENY_STATEMENT:
         change = "remove the Deny from" if _EXPLICIT in message.lower() else "add the action to"
         return _HINTS_BY_POLICY[policy].format(change=change)
+    from hsmctl.aws.iam_policy import DANGEROUS_ACTIONS, OWN_NETWORK_ONLY  # slow to import
+
     hint = "no Allow overrides a Deny: meet its condition, such as a sign-in with MFA, or ask your administrator"
     if any(action in message for action in DANGEROUS_ACTIONS):
         hint += f". The statement {OWN_NETWORK_ONLY} of hsmctl's policies denies it outside the networks of --from"

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.connection_errors import proxy_error
 from hsmctl.aws.denials import denial_hint, overriding_policy
 from hsmctl.aws.foreign_answers import not_from_aws
-from hsmctl.aws.iam_policy import roles_allowing
 from hsmctl.base.aws_profiles import invalid_aws_file
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, LiteralAwsCommand, ShellCommand, join_text
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, NoAwsLocation, Unreachable, UsageError
@@ -199,6 +198,8 @@ def _missing_crt() -> UsageError:
 
 
 def _iam_hint(action: str) -> str:
+    from hsmctl.aws.iam_policy import roles_allowing  # slow to import
+
     roles = [role.value for role in roles_allowing(action)] or [Blank("POLICY")]
     policies = join_text(" or ", (Command("iam policy", role, cluster=None) for role in roles))
     return f"allow {action} in IAM, or ask the account's administrator to; for the whole policy: " + policies
