@@ -93,6 +93,8 @@ class RepairGuard:
         if risks.copies and self.leaving.has_failed:
             if not all(copy.is_unproven for copy in risks.copies):
                 check = replace(check, why=f"{check.problem}: " + check.why)
+            if error := self.leaving.counts.error:
+                check = replace(check, why=check.why.removesuffix(".") + f". The counts could not be read: {error}")
             check = replace(check, what=f"{self._hsm_id} is deleted only on proof")
             return check.ending_early(f"{self._hsm_id} is kept")
         if not check.holds:
