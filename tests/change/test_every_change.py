@@ -218,7 +218,7 @@ def test_each_function_that_reads_fails_once(all_trials):
         (f"hsm remove {HSMS[0]} [networked]", "console_chooser.open"),
         ("cluster scale --to 0 --allow-outage parking", "safety_checks._key_counts"),
         (f"hsm replace {HSMS[0]} --repair", "key_listing._list_user_keys"),
-        ("cluster init run [empty]", "initialization._check_host_again"),
+        ("cluster init run [empty]", "initialization.checks"),
         ("key share data --with ann", "share._change_sharing"),
         ("key rotate data --rename-old old", "cli_attributes.set"),
         ("mtls enforce --allow-sources test", "mtls.act"),
@@ -283,7 +283,7 @@ def test_every_reader_of_the_journal_reads_every_kind_of_operation(records, tmp_
     connection = world.hsmctl()
     assert read_events(connection, CLUSTER, NOW - timedelta(days=1), NOW + timedelta(days=1), 10).happenings
     assert read_progress(connection, CLUSTER, ())
-    assert connection.use(Quorums)._recorded_values(CLUSTER) == []
+    assert connection.use(Quorums).recorded_values(CLUSTER) == []
     assert connection.use(LabPasswords)._last_place(CLUSTER, "nobody") is None
     assert list(connection.use(ChangeAuthors)._journal_events(NOW - timedelta(days=1), NOW + timedelta(days=1)))
     assert len(log_records(journal)) == len(journal)

@@ -141,7 +141,7 @@ def test_show_prints_the_source_of_a_secret_but_not_the_arguments_of_its_command
             "ui = {}\r\ndefault_context = 'old' # why\r\n[context.old]\r\n[context.prod]\r\n",
             'ui = {}\r\ndefault_context = "prod" # why\r\n[context.old]\r\n[context.prod]\r\n',
         ),
-        ("\ufeff# mine\r\n[context.prod]\r\n", '\ufeffdefault_context = "prod"\r\n# mine\r\n[context.prod]\r\n'),
+        ("\ufeff# mine\r\n[context.prod]\r\n", 'default_context = "prod"\r\n# mine\r\n[context.prod]\r\n'),
     ],
 )
 def test_use_context_changes_one_line_of_the_file(tmp_path: Path, before: str, after: str) -> None:

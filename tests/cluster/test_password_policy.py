@@ -1,5 +1,6 @@
 """A role that lists keys reads the secrets of every crypto user, and never that of an admin."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -26,5 +27,7 @@ def test_a_viewer_reads_the_secrets_of_users_that_are_known_as_crypto_users(host
         aws_context(), passwords=passwords, crypto_users=("billing",), clients=(ClientEntry(name="app1", host="app1"),)
     )
     ran = hsmctl(world, "iam", "policy", "viewer", context=context)
-    assert [name for name in USERS if f"hsm/{name}-" in ran.out] == readable
+    statements = json.loads(ran.out)["Statement"]
+    beyond_metadata = [allowed for allowed in statements if allowed["Action"] != ["secretsmanager:DescribeSecret"]]
+    assert [name for name in USERS if f"hsm/{name}-" in json.dumps(beyond_metadata)] == readable
     assert ("alice, payments" in ran.err) is not host_answers

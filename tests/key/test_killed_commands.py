@@ -38,7 +38,7 @@ def test_a_killed_rotation_is_finished_without_a_second_key(tmp_path: Path) -> N
     copies, here = Copies(tmp_path, run=near), ("--on", "alpha")
     copies.hsmctl("key", "generate", "aes", "--label", "old", *here)
     before = copies.listed()["alpha"]
-    assert copies.killed(14, "key", "rotate", "old", "--label", "new", "--disable-old", *here)
+    assert copies.killed(16, "key", "rotate", "old", "--label", "new", "--disable-old", *here)
     assert len(made := copies.listed()["alpha"] - before) == 1
     begun = copies.hsmctl("operation", "list", "-o", "name").split()
     copies.hsmctl("operation", "resume", *begun)

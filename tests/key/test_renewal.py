@@ -341,8 +341,8 @@ def test_joined_der_and_pem_files_keep_their_chain(site):
     Path("joined").write_bytes(
         der_of("leaf.pem") + as_pem(ISSUING.chain[:1]) + ROOT.chain[0].public_bytes(Encoding.DER)
     )
-    assert "save the file as UTF-8" in site.key("cert import joined --key web --chain", (ExitCode.USAGE,)).err
-    assert len(stored(site)) == 0
+    site.key("cert import joined --key web --chain")
+    assert len(stored(site)) == 3
 
 
 @pytest.mark.parametrize("encodings", [("ascii", "utf-16-le"), ("ascii", "utf-16"), ("utf-16", "ascii")])

@@ -51,9 +51,9 @@ def team_beside(neighbor):
         laptop = Member(team, "laptop")
         neighbor(team, laptop)
 
-        def change(line):
+        def change(line, code=ExitCode.OK):
             ran = laptop.run(f"{line} --confirm {team.orders.cluster_id[-6:]}")
-            assert ran.code == ExitCode.OK, f"{line}\n{ran.out}{ran.err}"
+            assert ran.code == code, f"{line}\n{ran.out}{ran.err}"
             team.cloud.timeline.sleep(HOUR)
 
         yield team, change
@@ -85,11 +85,14 @@ def test_a_routine_job_passes(job, neighbor):
 @pytest.mark.parametrize("neighbor", NEIGHBORS)
 @pytest.mark.parametrize("place", [0, 1])
 def test_a_repair_passes(place, neighbor):
+    """It ends with the problem of a host that reaches neither the old HSM nor the new one."""
+    code = ExitCode.PARTIAL if (neighbor, place) == (is_pinned, 0) else ExitCode.OK
     with team_beside(neighbor) as (team, change):
         dead_id = list(team.orders.hsms)[place]
         team.orders.set_dead(dead_id, is_dead=True)
         team.cloud.timeline.sleep(10 * MINUTE)
-        change(f"hsm replace {dead_id} --repair --allow-last-copy dead {updates(neighbor)}")
+        change(f"hsm replace {dead_id} --repair --allow-last-copy dead {updates(neighbor)}", code)
+        assert dead_id not in team.orders.hsms
 
 
 @pytest.mark.parametrize("neighbor", [is_stopped, is_stale, is_pinned])

@@ -19,7 +19,8 @@ from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.clusters import create_cluster_step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
-from hsmctl.initialization.rules.up_steps import NOUN, UpAction
+from hsmctl.host.rules.user import Role
+from hsmctl.initialization.rules.up_steps import NOUN, PlannedUser, UpAction
 from hsmctl.screens.frame.plan_change import _show_result, confirm_and_apply, cover_and_run
 from hsmctl.screens.state.facts.cluster_progress import ClusterProgress
 from hsmctl.screens.state.facts.cluster_progress import Stage as ClusterStage
@@ -194,10 +195,11 @@ async def test_plus_opens_the_form_of_cluster_up_on_the_list_of_clusters() -> No
 
 @pytest.mark.usefixtures("form_commands")
 async def test_an_interrupted_cluster_is_found_again_and_another_one_can_begin(tmp_path: Path) -> None:
+    admin = PlannedUser(name="admin", role=Role.ADMIN, sink="prompt")
     world = World()
     connection = world.hsmctl(folder=tmp_path)
     steps = (
-        Step(action=UpAction.PROVIDE_PASSWORD, says="save"),
+        Step(action=UpAction.PROVIDE_PASSWORD, says="save", inputs=admin.stored()),
         create_cluster_step(NewCluster(subnets=("s",), hsm_type="hsm2m.medium", mode="FIPS")),
     )
     plan = replace(connection.plan(NOUN, "bring up orders", None, steps, subject="orders"), confirmed_by="orders")

@@ -162,14 +162,14 @@ async def test_f_sets_the_links_where_the_command_line_advises_it(is_saved, tmp_
         await stage.sees("clients.app1.links")
         await stage.pilot.press("f")
         if is_saved:
-            await stage.sees("Links of app1 *")
-            await stage.press(*"vpn-1", "ctrl+j")
+            await stage.sees('[ ] "Links of app1" to vpn-1')
+            await stage.press("space", "ctrl+j")
             await stage.misses("clients.app1.links")
             assert 'links = ["vpn-1"]' in file.read_text()
         else:
             await stage.sees("Next step")
             await stage.until(lambda: stage.app.clipboard, "the copied command")
-            assert stage.app.clipboard == "hsmctl config set clients.app1.links NAME,NAME --lab"
+            assert stage.app.clipboard == "hsmctl config set clients.app1.links vpn-1 --lab"
 
 
 async def test_a_blocked_path_is_fixed_before_its_links_are_named() -> None:
