@@ -122,7 +122,9 @@ def test_a_failed_hsm_gets_a_replacement_first_and_only_one():
     joining = replace(neighbour, state=HsmState.CREATE_IN_PROGRESS)
     assert advice(cluster=replace(three_hsms(), hsms=(degraded, second, joining))) == {f"hsmctl hsm wait {CLUSTER}"}
     replaced = replace(three_hsms(), hsms=(degraded, second, neighbour))
-    assert advice(cluster=replaced) == {add}
+    (kept,) = problems(cluster=replaced)
+    assert "is kept beside its replacement" in kept.says
+    assert advice(cluster=replaced) == {""}
 
 
 def test_zones_and_types_are_judged_only_where_they_matter():

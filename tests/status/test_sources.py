@@ -24,6 +24,7 @@ from hsmctl.host.rules.client_check import ClientAspect, ClientFinding
 from hsmctl.host.rules.probe import ProbeAnswer, ProbePair, ProbeResult, ProbeTarget
 from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.net.rules.past_probe import probes_to_store
+from hsmctl.state.rules.kms_expiries import MaterialExpiry, expiries_observation
 from hsmctl.state.rules.lost_keys import ExpectedBy
 from hsmctl.state.rules.observation import Observation, Scope
 from hsmctl.state.rules.roster import Roster
@@ -111,6 +112,7 @@ def single_zone():
 
 
 FAILED_DRILL = PastDrill(cluster_id=CLUSTER, backup_id="backup-a", backup_at=NOW, at=NOW, passed=False, says="no key")
+EXPIRED_MATERIAL = MaterialExpiry(key_id="1234", name="alias/orders", expires=NOW)
 BAD_LIBRARY = ClientFinding(
     host="app1", component="cli", what=ClientAspect.LIBRARY, level=FindingLevel.BAD, says="broken"
 )
@@ -132,6 +134,7 @@ SAMPLES = {
     "parked": lambda: with_cluster(healthy_facts(size=IntendedSize(min_hsms=0), backups=Ok(())), hsms=()),
     "failed drill": lambda: healthy_facts(drills=Ok([FAILED_DRILL])),
     "own certificate": lambda: healthy_facts(expiries=Ok([CertificateExpiry(what="hsm", expires=NOW)])),
+    "imported material": lambda: healthy_facts(memory=memory_of(expiries_observation([EXPIRED_MATERIAL], NOW))),
     "sessions": lambda: healthy_facts(sessions=Ok({HSMS[0]: [Sample(NOW, 2000)]})),
     "interrupted": lambda: healthy_facts(open_operations=Ok(["op-1"])),
     "damaged journal": lambda: healthy_facts(journal_losses=Ok(["a line is damaged"])),

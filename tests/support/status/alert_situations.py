@@ -36,7 +36,8 @@ def world_with(*changes: Change) -> FaultyWorld:
 def scrape(*changes: Change) -> str:
     """The metrics of a healthy world after these changes."""
     world = world_with(*changes)
-    return hsmctl(world, "metrics", "write", "-", context=world.context).out
+    with tempfile.TemporaryDirectory() as folder:  # it would remember the HSMs of other worlds
+        return hsmctl(world, "metrics", "write", "-", context=world.context, folder=Path(folder)).out
 
 
 def scrape_after_restart() -> str:

@@ -78,7 +78,7 @@ def test_healthy_clusters_are_checked_at_the_same_time(world):
         ("jsonl", 1, f'{{"cluster_id": "{SECOND}"'),
         ("name", 1, f"{CLUSTER}\n{SECOND}\n"),
         ("nagios", 2, "CRITICAL - 2 clusters: 2 failed"),
-        ("prometheus", 1, f'cluster="{CLUSTER}"}} 2'),
+        ("prometheus", 1, f'cluster="{CLUSTER}",environment="aws",region="eu-central-1"}} 2.0'),
         ("junit", 1, f'name="{SECOND}"'),
     ],
 )

@@ -77,7 +77,7 @@ NO_FRONT_ENDS = {
 FAILURE_PATTERNS = {
     "nagios": r"SYNC (WARNING|CRITICAL|UNKNOWN)",
     "junit": r"<(failure|error) ",
-    "prometheus": r"(?m)_level\{.*\} [123]$",
+    "prometheus": r"(?m)_level\{.*\} [123]\.0$",
 }
 
 

@@ -70,7 +70,7 @@ def test_an_unmet_requirement_fails_in_every_format(team, options):
     assert "✓" not in ran.out
     assert team.monitor(f"sync check {options} -o nagios").code == 1
     assert "<failure" in team.monitor(f"sync check {options} -o junit").out
-    assert team.monitor(f"sync check {options} -o prometheus").out.splitlines()[2].endswith(" 1")
+    assert team.monitor(f"sync check {options} -o prometheus").out.splitlines()[2].endswith(" 1.0")
     assert {check["exit"] for check in team.monitor("sync history -o json").document["data"]} == {6}
 
 

@@ -219,14 +219,14 @@ def test_a_lead_that_a_new_hsm_cannot_show_keeps_the_hsm(evidence, facts, risks)
 @pytest.mark.parametrize(
     ("older_counts", "replacements", "risks"),
     [
-        pytest.param([7] * 20, {C: NOW - timedelta(minutes=30)}, 0, id="only its replacement is behind"),
-        pytest.param([7] * 20, {}, 1, id="an older HSM is behind"),
-        pytest.param([], {C: NOW - timedelta(minutes=30)}, 1, id="the older HSM has no counts"),
+        pytest.param([7] * 20, {C}, 0, id="only its replacement is behind"),
+        pytest.param([7] * 20, set(), 1, id="an older HSM is behind"),
+        pytest.param([], {C}, 1, id="the older HSM has no counts"),
     ],
 )
 def test_a_lead_over_one_hsm_keeps_the_hsm_unless_that_is_its_replacement(older_counts, replacements, risks):
     keys = {A: minutely(*[7] * 20), B: minutely(*older_counts), C: minutely(*[6] * 20)}
-    counts = RemovalCounts(keys=keys, replacements=replacements)
+    counts = RemovalCounts(keys=keys, replacement_ids=frozenset(replacements))
     assert len(copies_at_risk(A, ONE_HSM_DOWN, counts, failed_ids=[A])) == risks
 
 
