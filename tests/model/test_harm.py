@@ -9,6 +9,7 @@ from support.model.timeline import HOUR
 from support.outcomes.shapes import SHAPES, site_of
 
 from hsmctl.cluster.hsm_actions import remove_steps
+from hsmctl.host.rules.skipped_hosts import HostDown
 
 OVERRIDES = ("--allow-outage", "--allow-unreachable", "--allow-stale-clients", "--allow-single-az", "--allow-last-copy")
 
@@ -148,4 +149,5 @@ def test_a_host_starts_only_from_an_address_that_it_reaches(site):
 
 def test_a_stopped_host_answers_nothing(site):
     site.host.faults.add("silent")
-    assert not site.laptop.open_hsm_ids(FIRST_HOST, site.cloud.held[site.cluster.cluster_id])
+    with pytest.raises(HostDown):
+        site.laptop.prober.connect(FIRST_HOST, deadline=0)

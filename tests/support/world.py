@@ -21,6 +21,7 @@ from support.initialization import certificates
 from support.initialization.memory_initialization import MemoryInitializations, WordCertificates
 from support.lab.fake_faults import FakeFaults
 from support.lab.memory_lab import FakeLab
+from support.net.probing_host import WorldHosts
 from support.posture.memory_account import FakeAccount
 from support.recovery.memory_recovery import MemoryRecovery
 from support.sample_cluster import (
@@ -63,13 +64,10 @@ from hsmctl.initialization.leftovers import GroupLeftovers
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.io.network import AwsStoreNetwork
 from hsmctl.lab_client.io.lab_program import LabProgram
-from hsmctl.net.client_connections import ClientConnections
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.io.link_metrics import LinkMetrics
 from hsmctl.net.io.probe import TlsProber
 from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkQuery
-from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.last_path import PathToHsm
 from hsmctl.posture.io.iam import AwsAccountAccess, iam_trail
 from hsmctl.posture.io.records import AwsAccountRecords
 from hsmctl.posture.io.vpc_settings import AwsVpcSettings
@@ -239,8 +237,7 @@ class World:
         self.network: AwsNetwork = SilentNetwork()
         self.link_metrics = FakeLinkMetrics()
         self.port_answer = ProbeAnswer.OPEN
-        self.prober = None
-        """Client hosts that also answer probes, if set."""
+        self.prober = WorldHosts(self)
 
     def hsmctl(
         self,
@@ -255,11 +252,14 @@ class World:
         self.stand_in(connection)
         return connection
 
-    def open_hsm_ids(self, host, cluster):
-        """The HSMs to which a host gets a TCP connection: all but those that a test has disconnected."""
+    def reach(self, name):
+        """Return a client host, or fail as SSH would. A host of this world is only its name."""
+        return name
+
+    def connects(self, host, hsm_id):
+        """Whether a host from `reach` gets a TCP connection to an HSM: to all that no test has disconnected."""
         view = getattr(self.consoles, "cluster", None)
-        missed_ids = {*view.hsms} - {*view.connected} if view else set()
-        return frozenset(hsm.hsm_id for hsm in cluster.hsms) - missed_ids
+        return view is None or hsm_id in view.connected or hsm_id not in view.hsms
 
     def stand_in(self, connection: Connection) -> None:
         """Put this world in the place of the connection's outside; locks are real, in the folder of the settings."""
@@ -292,19 +292,7 @@ class World:
             AwsKmsKeys: _KMS_WITHOUT_KEYS.keys,
             AwsStoreNetwork: _KMS_WITHOUT_KEYS.network,
         }
-        if self.prober:
-            connection.hosts = connection.outside[TlsProber] = self.prober
-        else:
-            connection.outside[ClientConnections] = SimpleNamespace(paths=self._connections)
-
-    def _connections(self, cluster, hosts, *, stores=False):
-        reached = PathToHsm(NetVerdict.REACHABLE)
-        missed = PathToHsm(NetVerdict.BLOCKED, "could not connect")
-        open_ids = {host: self.open_hsm_ids(host, cluster) for host in hosts}
-        return {
-            host: {hsm.hsm_id: reached if hsm.hsm_id in open_ids[host] else missed for hsm in cluster.hsms}
-            for host in hosts
-        }
+        connection.hosts = connection.outside[TlsProber] = self.prober
 
 
 def hsmctl(world: World | None = None, context: Context | None = None, folder: Path | None = None) -> Connection:

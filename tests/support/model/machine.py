@@ -82,8 +82,9 @@ class Machine(World):
 
         asyncio.run(check())
 
-    def open_hsm_ids(self, host, cluster):
-        return frozenset(() if host in self.clients.errors else self.plane.true[cluster.cluster_id].reached)
+    def connects(self, host, hsm_id):
+        is_reached = any(hsm_id in cluster.reached for cluster in self.plane.true.values())
+        return is_reached and host not in self.clients.errors
 
     def stand_in(self, connection):
         self._follow_cloud()

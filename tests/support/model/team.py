@@ -7,7 +7,6 @@ from collections.abc import Callable
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cache
-from types import SimpleNamespace
 
 from cryptography.hazmat.primitives.asymmetric import ec
 from support.aws.memory_secrets import MemorySecrets
@@ -28,7 +27,6 @@ from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.host.io.cli_answers import UnknownFormat
 from hsmctl.host.rules.client_check import Component, TlsPair
-from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
 from hsmctl.host.rules.skipped_hosts import HostDown
 
 FIRST_HOST = "orders-host"
@@ -153,7 +151,6 @@ class Member(Machine):
         self.clients = _Clients(self)
         self.clients.configure = cloud.harms.watched_configuration(self.clients.configure)
         self.tokens.load = self._start_library
-        self.prober = _Prober(self)
         self.aws.client = lambda *_: team.secrets
         self.context = self._team_context()
 
@@ -189,11 +186,8 @@ class Member(Machine):
     def hsmctl(self, context=None, **options):
         return super().hsmctl(context, **{"ask": lambda _: Secret(self.typed), **options})
 
-    def open_hsm_ids(self, host, cluster):
-        try:
-            return frozenset(self.reach(host).open_ids)
-        except (HostDown, Denied):
-            return frozenset()
+    def connects(self, host, hsm_id):
+        return hsm_id in host.open_ids
 
     def stand_in(self, connection):
         super().stand_in(connection)
@@ -234,18 +228,6 @@ class _DeniedMetrics:
             raise Denied("cloudwatch:GetMetricData", "not authorized")
 
         return refuse
-
-
-class _Prober:
-    def __init__(self, member):
-        self._member = member
-
-    def connect(self, name, deadline, **_):
-        return SimpleNamespace(true=self._member.reach(name), close=lambda: None)
-
-    def probe(self, host, target, deadline):
-        is_open = target.hsm_id in host.true.open_ids
-        return ProbeResult(target=target, answer=ProbeAnswer.OPEN_TLS_SERVER if is_open else ProbeAnswer.TIMED_OUT)
 
 
 class _Consoles(ClientHosts):

@@ -18,3 +18,17 @@ class ProbingHost:
 
     def probe(self, host, target, deadline):
         return ProbeResult(target=target, answer=self.answer)
+
+
+class WorldHosts:
+    """The client hosts of a world, whose connections to the HSMs end as that world says."""
+
+    def __init__(self, world):
+        self._world = world
+
+    def connect(self, name, deadline, **_):
+        return SimpleNamespace(true=self._world.reach(name), close=lambda: None)
+
+    def probe(self, host, target, deadline):
+        is_open = self._world.connects(host.true, target.hsm_id)
+        return ProbeResult(target=target, answer=ProbeAnswer.OPEN_TLS_SERVER if is_open else ProbeAnswer.TIMED_OUT)
