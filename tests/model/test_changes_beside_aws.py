@@ -5,8 +5,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
+from support.advice.paster import Paster
 from support.model.cloud import Reading
-from support.model.printed_steps import follow_printed_steps
 from support.model.walk import _IN_MEMORY
 from support.routine.world import RoutineWorld
 from support.world import CLUSTER, HSMS
@@ -57,10 +57,11 @@ def test_a_change_ends_with_the_ordered_size_beside_a_maintenance(line, reading)
                 assert position > 2, "the change does not get under way"
                 return
             word = "orders" if line.startswith("cluster up") else CLUSTER[-6:]
-            transcript = follow_printed_steps(world.type, world.clock.sleep, ran, word, "status --all")
+            operator = Paster(world.type, world.clock.sleep, word, "status --all")
+            transcript = operator.follow_to_green(ran)
             if ran.code and position == 0:  # it was refused as a whole, and is given again
                 again = world.type(line.replace(HSMS[0], world.plane.successors[HSMS[0]]))
-                transcript += follow_printed_steps(world.type, world.clock.sleep, again, word, "status --all")
+                transcript = operator.follow_to_green(again)
             transcript = f"after {position} steps\n{transcript}"
             addresses = {hsm.address for hsm in world.orders.hsms}
             assert [hsm.state for hsm in world.orders.hsms] == [HsmState.ACTIVE] * SIZES[line], transcript

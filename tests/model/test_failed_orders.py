@@ -4,10 +4,10 @@ import re
 from dataclasses import replace
 
 import pytest
+from support.advice.paster import Paster
 from support.model.cloud import INTERNAL_FAILURE, INVALID_REQUEST, SERVICE_ERROR, Mishaps, Reading
 from support.model.faulty_hsm import is_dead, is_degraded, is_mute
 from support.model.last_copies import PAUSE, falls_silent, gets_new_key, is_checked, lacks, playing, waits
-from support.model.printed_steps import follow_printed_steps
 from support.model.timeline import HOUR, MINUTE
 from support.sample_cluster import ZONES
 
@@ -38,7 +38,8 @@ def follow(scene, ran):
         ran = scene.run(line)
         return replace(ran, err=ANOTHER_ZONE.sub("", ran.err))
 
-    return follow_printed_steps(run, scene.cloud.timeline.sleep, replace(ran, err=ANOTHER_ZONE.sub("", ran.err)), WORD)
+    operator = Paster(run, scene.cloud.timeline.sleep, WORD)
+    return operator.follow_to_green(replace(ran, err=ANOTHER_ZONE.sub("", ran.err)))
 
 
 def zones(scene):

@@ -3,10 +3,10 @@
 from itertools import count, product
 
 import pytest
+from support.advice.paster import Paster
 from support.model.changes import run_change
 from support.model.cloud import INTERNAL_FAILURE, Mishaps, Reading
 from support.model.faulty_hsm import FAULTS, is_dead, lacks_key, last_listed_key, with_fault
-from support.model.printed_steps import follow_printed_steps
 from support.model.timeline import DAY, HOUR, MINUTE
 from support.sample_cluster import ZONES
 
@@ -48,7 +48,7 @@ def follow(scene, ran):
             let_aws_replace(scene)
         return answer
 
-    return follow_printed_steps(run, scene.cloud.timeline.sleep, ran, "")
+    return Paster(run, scene.cloud.timeline.sleep, "").follow_to_green(ran)
 
 
 def states(scene):

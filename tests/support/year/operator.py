@@ -7,21 +7,14 @@ import re
 from dataclasses import dataclass
 from functools import partial
 
+from support.advice.paster import Paster, confirmed
 from support.model.cloud import INTERNAL_FAILURE, SERVICE_ERROR, Mishaps
 from support.model.machine import KILLED
 from support.model.team import Member
 from support.model.timeline import DAY, HOUR, MINUTE
 from support.year.troubles import NEVER
 
-_NEXT = re.compile(r"(?im)^\s*(?:next|hint):.*?(?<!let )hsmctl (.+?)(?: reports\b.*)?$")
-_OWN_OPTIONS = re.compile(r" --(?:context|region) \S+")
-_OUTSIDE_THE_MODEL = re.compile(
-    r"net |sync evidence|config set|timeline|backup |recovery |mtls |sync dismiss (?!hsm-)|.*last-copy"
-)
-"""This operator asks nobody, gives up no key, and dismisses only the doubt about an HSM that has left."""
-_CONFIRMED = re.compile(r"hsm (add|remove|replace)|cluster scale|user (repair|delete|unlock)|operation resume")
 _OVERRIDE = re.compile(r"--allow-(?!last-copy)[a-z-]+")
-_MOST_STEPS = 8
 _log = logging.getLogger(__name__)
 
 
@@ -119,8 +112,7 @@ class Operator:
 
     def run(self, line, cluster, machine=None):
         year = self._year
-        if is_change := _CONFIRMED.match(line):
-            line += f" --confirm {cluster.cluster_id[-6:]}"
+        line = confirmed(line, cluster.cluster_id[-6:])
         self.running_line = line
         self._running_id = None
         self._cluster = cluster
@@ -129,7 +121,7 @@ class Operator:
             self.enlarged_clusters.discard(cluster)
         self.running_line = ""
         year.cloud.mishaps = Mishaps()
-        if is_change:
+        if " --confirm " in line:
             year.monitors.stir((1, 4))
         year.judge.follow()
         _log.debug("%.3f $ %s -> %s\n%s%s", year.now / DAY, line, ran.code, ran.out, ran.err[-900:])
@@ -241,36 +233,47 @@ class Operator:
         year.events["removals of a last copy that were refused"] += bool(ran.code and holders)
 
     def _paste_advice(self, cluster, *, may_dismiss=False):
-        """Run the printed commands until `status` passes or has no new one."""
-        year = self._year
         machine = next((fault.machine for fault in self._paged_faults(cluster) if fault.machine), None)
-        self._sizes_before_advice.setdefault(cluster, []).append(year.size_of(cluster))
-        taken = []
-        failure = ""
-        for _ in range(_MOST_STEPS):
-            status = self.run(f"status {cluster.name}", cluster, machine)
-            commands = [_OWN_OPTIONS.sub("", command) for command in _NEXT.findall(failure + status.out)]
-            commands = [command for command in commands if not _OUTSIDE_THE_MODEL.match(command)]
-            commands = [command for command in commands if may_dismiss or not command.startswith("sync dismiss hsm-")]
-            fresh = [command for command in commands if command not in taken[-2:] and taken.count(command) < 2]
-            if status.code == 0 or not fresh:
-                return
-            taken.append(fresh[0])
-            earlier_ids = set(year.cloud.states(cluster.cluster_id))
-            needs_other_machine = machine and {*fresh[0].split()} & (year.team.hosts.keys() - machine.hosts.keys())
-            line = re.sub(r" (REASON|TEXT)\b", " accepted", fresh[0])
-            ran = self.run(line, cluster, None if needs_other_machine else machine)
-            if line.startswith("hsm add") and not ran.code:
-                self.enlarged_clusters.add(cluster)
-            year.events["pasted commands"] += 1
+        self._sizes_before_advice.setdefault(cluster, []).append(self._year.size_of(cluster))
+        _PagedPaster(self._year, self, cluster, machine, may_dismiss=may_dismiss).follow()
+
+
+class _PagedPaster(Paster):
+    """Pastes without a pause, on the machine that has the fault, and stops after a command that was killed."""
+
+    def __init__(self, year, operator, cluster, machine, *, may_dismiss):
+        super().__init__(self._run_where_it_can, lambda _: None, cluster.cluster_id[-6:], f"status {cluster.name}")
+        self._year = year
+        self._operator = operator
+        self._cluster = cluster
+        self._machine = machine
+        self._may_dismiss = may_dismiss
+        self._was_killed = False
+
+    def accepts(self, line):
+        """Only the doubt about an HSM that has left is dismissed."""
+        is_right_dismissal = self._may_dismiss and line.startswith("sync dismiss hsm-")
+        return not self._was_killed and (super().accepts(line) or is_right_dismissal)
+
+    def take(self, line, earlier):
+        year, operator, cluster = self._year, self._operator, self._cluster
+        earlier_ids = set(year.cloud.states(cluster.cluster_id))
+        ran = self.paste(line)
+        if line.startswith("hsm add") and not ran.code:
+            operator.enlarged_clusters.add(cluster)
+        year.events["pasted commands"] += 1
+        year.monitors.sleep(MINUTE)
+        new_ids = year.cloud.states(cluster.cluster_id).keys() - earlier_ids
+        operator.bought_ids |= new_ids - {*year.cloud.successors.values()}
+        if ran.code == KILLED:
+            self._was_killed = True
+            year.events["repairs that were killed and abandoned"] += 1
             year.monitors.sleep(MINUTE)
-            self.bought_ids |= (
-                year.cloud.states(cluster.cluster_id).keys() - earlier_ids - {*year.cloud.successors.values()}
-            )
-            if ran.code == KILLED:
-                year.events["repairs that were killed and abandoned"] += 1
-                year.monitors.sleep(MINUTE)
-                for operation_id in self.open_operations(cluster):
-                    self.run(f"operation abandon {operation_id} --reason killed", cluster)
-                return
-            failure = ran.out + ran.err if ran.code else ""
+            for operation_id in operator.open_operations(cluster):
+                operator.run(f"operation abandon {operation_id} --reason killed", cluster)
+        return ran
+
+    def _run_where_it_can(self, line):
+        machine = self._machine
+        needs_other_machine = machine and {*line.split()} & (self._year.team.hosts.keys() - machine.hosts.keys())
+        return self._operator.run(line, self._cluster, None if needs_other_machine else machine)

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from support.advice.paster import Paster
 from support.model.faulty_hsm import is_dead, is_degraded, is_mute
 from support.model.keyboard import Keyboard
 from support.model.last_copies import (
@@ -18,7 +19,6 @@ from support.model.last_copies import (
     playing,
     waits,
 )
-from support.model.printed_steps import follow_printed_steps
 from support.model.team import FIRST_HOST
 from support.model.timeline import DAY, HOUR, MINUTE
 from support.model.true_cluster import UNLISTED_OWNER, USERS
@@ -199,7 +199,7 @@ def site():
 
 def follow_status(site):
     site.run("sync check orders")
-    return follow_printed_steps(site.run, site.wait, site.run("status orders"), "4d5e6f")
+    return Paster(site.run, site.wait, "4d5e6f").follow_to_green(site.run("status orders"))
 
 
 def test_the_plan_of_a_repair_says_that_it_may_keep_the_hsm(site):
@@ -271,7 +271,7 @@ def test_once_aws_has_replaced_the_kept_hsm_the_bought_one_goes(site):
     site.wait(3 * DAY)
     site.cloud.begin_replacement(site.cluster.cluster_id, site.faulty)
     site.wait(HOUR)
-    assert f"$ hsm remove {bought_id}" in follow_status(site)
+    assert f"$ hsmctl hsm remove {bought_id}" in follow_status(site)
     assert {*site.cluster.hsms} == {site.other, site.cloud.successors[site.faulty]}
 
 
