@@ -99,12 +99,12 @@ async def test_a_running_check_shows_on_every_screen_and_what_it_finds_in_every_
         session._reading_status = True  # as while a slow reading is on its way
         await session.check(cluster)
         assert session.fleet.facts(cluster).unhealthy_ids == [SICK]
-        await stage.sees(f"× {SICK}", "replacing it is advised")
+        await stage.sees(f"× {SICK}", f"{SICK} is unhealthy")
         assert "should replace it" not in stage.text
         for noun in ("attention", "hsm"):
             stage.app.go(noun, cluster, SICK if noun == "hsm" else "")
             await stage.shows(noun)
-            await stage.sees("replacing it is advised")
+            await stage.sees(f"{SICK} is unhealthy")
             assert "should replace it" not in stage.text
 
 

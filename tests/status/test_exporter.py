@@ -59,7 +59,7 @@ def test_a_problem_is_logged_when_it_begins_and_when_its_end_is_seen(log, lines)
     log.note_clusters(statuses_of(CLOUDWATCH_FAILS))
     log.note_clusters(failed)
     log.note_clusters(statuses_of())
-    sentence = f"{HSMS[1]} is unhealthy; AWS should replace it automatically"
+    sentence = f"{HSMS[1]} is unhealthy"
     assert [line for line in lines if sentence in line] == [f"{TITLE}critical: {sentence}", f"{TITLE}ended: {sentence}"]
     assert [line for line in lines if " be read" in line and TITLE not in line] == [
         "prod/eu-central-1: could not be read: AWS: it throttles requests",

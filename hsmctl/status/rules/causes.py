@@ -17,7 +17,6 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.aws.cluster import ClusterState
-from hsmctl.base.evidence import Grade
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import list_names
 from hsmctl.host.rules.mtls import ANCHOR_EXPIRED, CERTIFICATE_EXPIRED
@@ -26,7 +25,7 @@ from hsmctl.state.rules.observation import RECENT
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, rank_problems
 from hsmctl.status.rules.sync_findings import LAST_CHECK
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, StepAction
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 
 _TRANSIENT_CAUSES = (Cause.STATE, Cause.NO_METRIC, Cause.CHANGING)
 """The causes of pending problems that are expected while HSMs are added or removed."""
@@ -199,13 +198,4 @@ def _apply_repair_progress(problem: Problem, now: datetime, *, is_checking: bool
     if repair and repair.awaits_last_check and now - (problem.as_of or now) <= RECENT:
         summary = f"{repair.title}: the HSM is replaced, but not yet checked"
         return replace(problem, severity=StatusSeverity.PENDING, brief="last check is due", summary=summary)
-    if (
-        repair
-        and problem.cause is Cause.UNHEALTHY
-        and problem.grade is not Grade.INFERRED  # its sentence has the evidence, and expects nothing of AWS
-        and repair.due.action is StepAction.REPLACE
-        and not repair.is_running
-    ):
-        advice = f"{problem.about} is unhealthy; replacing it is advised"
-        return replace(problem, says=advice, summary=advice)
     return problem

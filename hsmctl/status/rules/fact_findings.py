@@ -44,7 +44,7 @@ def judge_health(facts: Facts, samples: Samples) -> Iterator[Problem]:
                 severity=StatusSeverity.CRITICAL,
                 cause=Cause.UNHEALTHY,
                 brief="unhealthy",
-                says=f"{hsm.hsm_id} is unhealthy; AWS should replace it automatically",
+                says=f"{hsm.hsm_id} is unhealthy",
                 about=hsm.hsm_id,
                 hsms=(hsm.hsm_id,),
                 as_of=series[-1].at,
