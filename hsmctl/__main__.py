@@ -8,7 +8,6 @@ appears quickly.
 from __future__ import annotations
 
 import _thread
-import atexit
 import gc
 import io
 import os
@@ -45,11 +44,11 @@ def main() -> None:
 
         code = run(sys.argv[1:], age=_process_age)
         gc.freeze()  # skips the garbage collection at exit, which takes a tenth of a second once botocore is loaded
-        _exit(code)
+        sys.exit(code)
     except KeyboardInterrupt:
         # Ctrl-C came while modules were being imported.
         sys.stderr.write("hsmctl: interrupted\n")
-        _exit(130)
+        sys.exit(130)
     except BrokenPipeError:
         # The reader closed the pipe: end by SIGPIPE, as Unix programs do.
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
@@ -66,33 +65,6 @@ def _prepare_output(stream: io.TextIOWrapper) -> io.TextIOWrapper:
         stream = io.TextIOWrapper(buffer, stream.encoding, line_buffering=True)
     stream.reconfigure(errors="backslashreplace")
     return stream
-
-
-def _exit(code: int) -> None:
-    """Exit with this code, in a way that is safe while daemon threads are still running."""
-    if sys.version_info < (3, 13):
-        atexit.register(_skip_teardown_under_threads, code)
-    sys.exit(code)
-
-
-def _skip_teardown_under_threads(code: int) -> None:
-    """Run the other exit handlers and end at once, if daemon threads are left.
-
-    Early releases of Python 3.11 and 3.12, such as Debian 12's, crash if one of them starts another thread while the
-    interpreter is torn down (CPython issue 108987). A command that has succeeded would then exit with 139.
-    """
-    import threading
-
-    if threading.active_count() == 1:
-        return
-    atexit.unregister(_skip_teardown_under_threads)
-    atexit._run_exitfuncs()
-    try:
-        sys.stdout.flush()
-        sys.stderr.flush()
-    except (OSError, ValueError):
-        return  # Python deals with a full or closed stream as at any exit
-    os._exit(code)
 
 
 def _set_variables_for_unknown_user() -> None:
@@ -133,7 +105,7 @@ def _process_age() -> float:
     try:
         fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
         return time.clock_gettime(time.CLOCK_BOOTTIME) - int(fields[19]) / os.sysconf("SC_CLK_TCK")
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return time.monotonic() - _LOADED_AT
 
 

@@ -19,6 +19,7 @@ def run(tmp_path):
     """Runs a script as an ordinary user without SoftHSM, in a checkout whose .venv does nothing."""
     shutil.copytree(ROOT / "scripts", tmp_path / "scripts")
     shutil.copytree(ROOT / "hsmctl/base", tmp_path / "hsmctl/base")
+    shutil.copy(ROOT / ".python-version", tmp_path)
     (tmp_path / "hsmctl/__init__.py").touch()
     (tmp_path / "pyproject.toml").touch()
     with (tmp_path / "hsmctl/base/softhsm.py").open("a") as file:
@@ -58,6 +59,19 @@ def test_an_environment_of_another_python_is_not_taken_for_the_named_one(run):
     ran = run("setup", {"apt-get": APT, "sudo": SUDO, "python": '[ -z "$2" ]'})
     assert ran.returncode == 1
     assert ".venv was not made with Python" in ran.stderr
+
+
+def test_without_a_python_that_is_new_enough_nothing_is_installed(run):
+    ran = run("setup", {"apt-get": APT, "sudo": SUDO, "python3": "exit 1"}, PYTHON="")
+    assert ran.returncode == 1
+    assert ran.stderr.startswith("setup: no Python 3.14 or newer: install one")
+    assert "ran " not in ran.stderr
+
+
+def test_an_environment_of_an_old_python_is_named(run):
+    ran = run("setup aws", {"python3": "", "python": '[ -z "$2" ]'}, PYTHON="")
+    assert ran.returncode == 1
+    assert ran.stderr.startswith("setup: .venv was made with a Python older than 3.14")
 
 
 def test_root_needs_no_sudo(run):

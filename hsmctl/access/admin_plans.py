@@ -10,9 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, ClassVar, TypeVar
-
-from typing_extensions import override
+from typing import TYPE_CHECKING, ClassVar, override
 
 from hsmctl.access.typed_commands import typed_commands
 from hsmctl.aws.cluster import Cluster
@@ -32,8 +30,6 @@ from hsmctl.key.admin_login.admins import Admins
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
-
-ServiceT = TypeVar("ServiceT", bound=Service)
 
 
 class AdminPlans(Service):
@@ -91,7 +87,7 @@ class AdminPlans(Service):
 
 
 @dataclass(frozen=True, kw_only=True)
-class HostStep(Action[ServiceT]):
+class HostStep[ServiceT: Service](Action[ServiceT]):
     """A step that runs cloudhsm-cli on a client host."""
 
     access: AdminAccess
@@ -109,7 +105,7 @@ class HostStep(Action[ServiceT]):
             return next((user for user in console.users() if user.name == name), None)
 
 
-class AdminStep(HostStep[ServiceT]):
+class AdminStep[ServiceT: Service](HostStep[ServiceT]):
     """A step for which the admin logs in there."""
 
     @override

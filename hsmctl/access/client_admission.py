@@ -9,8 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_checks import ClientChecks

@@ -14,8 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, pairwise
 from pathlib import PurePosixPath
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.ca_files import CaFiles

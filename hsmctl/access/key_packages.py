@@ -14,8 +14,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.library_start import LibraryStarts

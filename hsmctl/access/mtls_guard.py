@@ -242,7 +242,7 @@ class MtlsGuard(Service):
         """Yield the hosts of a cluster that answer; none is asked before the first is needed."""
         try:
             hosts = self.connection.host_names(cluster_id, self.connection.clients.names())
-        except (Conflict, UsageError):  # the cluster is gone, and its settings are found by its name
+        except Conflict, UsageError:  # the cluster is gone, and its settings are found by its name
             hosts = self.connection.clients.names()
         outcomes = dict(fan_out(hosts, self.connection.clients.inspect, clock=self.clock))
         yield from (outcome.value for outcome in map(outcomes.get, hosts) if isinstance(outcome, Ok))

@@ -26,9 +26,7 @@ import logging
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
-
-from typing_extensions import override
+from typing import TYPE_CHECKING, override
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admin_plans import AdminStep

@@ -93,7 +93,7 @@ class PasswordProofs(Service):
             why = "the step would set a password that the HSMs have refused"
             fix = "type or store the current password; if it is lost: " + _change_command(name)
             raise type(error)(f"user {name} was not changed", why, fix) from error
-        except (Conflict, Denied):  # no login is possible, which the plan's result will say
+        except Conflict, Denied:  # no login is possible, which the plan's result will say
             return
         self._tested_passwords[access.cluster_id, name] = password
 

@@ -13,8 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admin_plans import AdminPlans, AdminStep, HostStep

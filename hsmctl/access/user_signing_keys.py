@@ -19,9 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
-
-from typing_extensions import override
+from typing import TYPE_CHECKING, override
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.password_change import PasswordStep
@@ -147,7 +145,7 @@ class UserSigningKeys(Service):
             return ""
         try:
             key_fingerprint = self.use(Admins).key_fingerprint(place)
-        except (Denied, UsageError):
+        except Denied, UsageError:
             return ""
         registered = registered_keys(self.journal, access.cluster_id).get(name)
         if key_fingerprint and registered and key_fingerprint != registered:

@@ -163,7 +163,7 @@ class Module:
         listed_handles = set()
         for start in range(0, len(handles), size):
             page = handles[start : start + size]
-            keys = dict(zip(page, read(page)))  # noqa: B905 - `strict` is newer
+            keys = dict(zip(page, read(page)))
             listed_handles |= {handle for handle, key in keys.items() if key}
             yield Batch((key for key in keys.values() if key), expected=len(handles))
         # Some objects were gone. That is harmless only if a new search still finds all that were listed.

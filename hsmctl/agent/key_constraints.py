@@ -80,5 +80,5 @@ def _read(direct: DirectCalls, session: int, handle: int, code: int) -> bytes:
     buffers = [ctypes.create_string_buffer(length) for length in array[2::3]]
     array[1::3] = [ctypes.addressof(buffer) for buffer in buffers]
     direct.call("C_GetAttributeValue", session, handle, attribute, 1)
-    entries = sorted(zip(codes, (buffer.raw for buffer in buffers)))  # noqa: B905 - Python 3.9 has no `strict`
+    entries = sorted(zip(codes, (buffer.raw for buffer in buffers)))
     return b"".join(_HEADER.pack(inner, len(value)) + value for inner, value in entries)

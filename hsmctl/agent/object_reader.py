@@ -224,7 +224,7 @@ class ObjectReader:
         """
         names, _, attributes, unknown = layout
         values = self.values = _NO_VALUES.copy()
-        values.update(zip(names, fetched))  # noqa: B905 - `strict` is newer
+        values.update(zip(names, fetched))
         if values["class"] is None:  # NSS returns numbers only if the buffer has exactly their size.
             values.update(
                 {name: self._read_single(handle, _VALUES[name]) for name in ("class", "key_type", "value_len")}
@@ -281,14 +281,14 @@ class ObjectReader:
         flags, and takes from each value's part of the buffer only the bytes that were filled. A flag is unknown unless
         its length is 1.
         """
-        lengths = dict(zip((*_FLAGS, *self._sizes), self._template[2::3]))  # noqa: B905
+        lengths = dict(zip((*_FLAGS, *self._sizes), self._template[2::3]))
         names = [name for name, size in self._sizes.items() if lengths[name] <= size]
         fields = (
             f"{lengths[name]}s{size - lengths[name]}x" if name in names else f"{size}x"
             for name, size in self._sizes.items()
         )
         unknown = sum(bit for name, bit in BITS.items() if lengths[name] != 1)
-        true_bits = sum(bit for bit, byte in zip(BITS.values(), self._flags) if byte == 1)  # noqa: B905
+        true_bits = sum(bit for bit, byte in zip(BITS.values(), self._flags) if byte == 1)
         return _Layout(names, struct.Struct(f"{len(_FLAGS)}x{''.join(fields)}").unpack, true_bits & ~unknown, unknown)
 
     def _read_together(self, handle: int, codes: list[int]) -> list[bytes | None] | None:
@@ -300,7 +300,7 @@ class ObjectReader:
         template = (_WORD * len(fields))(*fields)
         if self._get_attributes(handle, template, len(codes)) or max(template[2::3], default=0) >= _LARGE_BUFFER_BYTES:
             return None
-        return [buffer.raw[:length] for buffer, length in zip(buffers.values(), template[2::3])]  # noqa: B905
+        return [buffer.raw[:length] for buffer, length in zip(buffers.values(), template[2::3])]
 
     def _read_single(self, handle: int, code: int) -> bytes | None:
         """Read one attribute of any length; None if the object lacks it or does not reveal it."""

@@ -75,7 +75,7 @@ def read(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
         return {"constraints": read_constraints(module.direct, session.handle, handle, reference["class"])}
     names = _PUBLIC_VALUES[reference["class"]]
     values = module.reader(session).attributes(handle, [_NUMBERS[name] for name in names]) if names else []
-    named_values = zip(names, values)  # noqa: B905 - Python 3.9 has no `strict`
+    named_values = zip(names, values)
     return {"values": {name: value.hex() for name, value in named_values if value is not None}}
 
 

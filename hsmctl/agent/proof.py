@@ -163,7 +163,7 @@ class _Prover:
 
     def list_with_proofs(self, handles: list[int]) -> list[dict[str, Any]]:
         """Return the objects as they are listed, with their proofs; those that are gone are left out."""
-        keys = zip(handles, self._reader.each(handles))  # noqa: B905 - `strict` is newer than Python 3.9
+        keys = zip(handles, self._reader.each(handles))
         return [{**key, "proof": self._proof(handle, key)} for handle, key in keys if key]
 
     def _proof(self, handle: int, key: Mapping[str, Any]) -> dict[str, str]:
@@ -311,7 +311,7 @@ def _oaep_pad(message: bytes, size: int) -> bytes:
 def _apply_mask(data: bytes, seed: bytes) -> bytes:
     """Apply the MGF1 mask."""
     mask = b"".join(_sha1(seed + number.to_bytes(4, "big")) for number in range(len(data) // 20 + 1))
-    return bytes(left ^ right for left, right in zip(data, mask))  # noqa: B905 - `strict` is newer than Python 3.9
+    return bytes(left ^ right for left, right in zip(data, mask))
 
 
 def _sha1(data: bytes) -> bytes:

@@ -14,7 +14,7 @@ from dataclasses import field as attribute
 from datetime import datetime
 from functools import partial
 from importlib import import_module
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 
@@ -35,7 +35,6 @@ from hsmctl.cli.view import AnswerOrigin, View
 if TYPE_CHECKING:
     from hsmctl.connection import Connection
 
-T = TypeVar("T")
 
 _HANDLED_BY_UI = frozenset(
     {
@@ -60,7 +59,7 @@ class _FormOutput(Output):
     document: object = None
     remarks: list[str] = attribute(default_factory=list)
 
-    def answer(
+    def answer[T](
         self, view: View[T], document: T, origin: AnswerOrigin, now: datetime, warnings: tuple[str, ...], code: int
     ) -> int:
         self.document = self.runnable(document)

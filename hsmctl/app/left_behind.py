@@ -139,7 +139,7 @@ class _Leftovers:
                 continue
             try:
                 thing = rules.get(action, _generic_change)(record)
-            except (Conflict, KeyError, TypeError, ValueError):  # a step of another version, with other inputs
+            except Conflict, KeyError, TypeError, ValueError:  # a step of another version, with other inputs
                 thing = _generic_change(record)
             if thing:
                 yield replace(thing, certain=done)

@@ -13,7 +13,7 @@ from contextlib import suppress
 from contextvars import copy_context
 from functools import cached_property
 from threading import Lock, Thread
-from typing import Any, TypeVar
+from typing import Any
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, NoSuchCluster, ids_and_names
 from hsmctl.aws.session import Aws, Caller, StsIdentity
@@ -26,7 +26,6 @@ from hsmctl.base.fanout import fan_out as in_parallel
 from hsmctl.base.settings import Context
 from hsmctl.base.text_format import list_names
 
-T = TypeVar("T")
 OnReading = Callable[[Sequence[Cluster]], None]
 
 
@@ -249,7 +248,7 @@ class Account:
         with self._lock:
             self._cache = None
 
-    def read_once(self, question: Hashable, read: Callable[[], T]) -> T:
+    def read_once[T](self, question: Hashable, read: Callable[[], T]) -> T:
         """Call `read` and return its result. With the cache on, reuse the result or error for `question`."""
         return self._get_or_start(question, read, background=False).result()
 
@@ -269,7 +268,7 @@ class Account:
         if not self.has_asked(("clusters",)):
             self.prefetch(("clusters", *requested_ids), lambda: self._read_clusters(requested_ids))
 
-    def _get_or_start(self, question: Hashable, read: Callable[[], T], *, background: bool) -> Future[T]:
+    def _get_or_start[T](self, question: Hashable, read: Callable[[], T], *, background: bool) -> Future[T]:
         """Return the cached future for `question`, or start `read` and return its future."""
         new_answer = Future[T]()
         with self._lock:
@@ -281,7 +280,7 @@ class Account:
         return answer
 
 
-def _fulfil(answer: Future[T], read: Callable[[], T]) -> None:
+def _fulfil[T](answer: Future[T], read: Callable[[], T]) -> None:
     try:
         answer.set_result(read())
     except BaseException as error:  # noqa: BLE001 - raised again in everybody who waits for the answer

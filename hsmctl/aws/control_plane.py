@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from hsmctl.aws import control_plane as answers
 from hsmctl.aws.cluster import Backup, BackupState, Certificates, Cluster, ClusterState, Hsm, HsmState
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from mypy_boto3_cloudhsmv2 import CloudHSMV2Client
     from mypy_boto3_cloudhsmv2.type_defs import BackupTypeDef, CertificatesTypeDef, ClusterTypeDef, HsmTypeDef
 
-Page = TypeVar("Page", bound=Mapping[str, Any])
 _TOKEN_PARAMETERS = {
     "NextToken": "NextToken",
     "nextToken": "nextToken",
@@ -146,7 +145,7 @@ class ControlPlane:
         return self._new_client_for_changes()
 
 
-def pages(operation: Callable[..., Page], /, **request: object) -> Iterator[Page]:
+def pages[Page: Mapping[str, Any]](operation: Callable[..., Page], /, **request: object) -> Iterator[Page]:
     """Call a boto3 operation repeatedly, and yield each page. boto3's own paginators take too long to load."""
     page = operation(**request)
     yield page

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
-T = TypeVar("T")
 _PARAMETER = "IncludeManagedResources"
 
 
-def with_managed_resources(describe: Callable[..., T], /, **request: object) -> T:
+def with_managed_resources[T](describe: Callable[..., T], /, **request: object) -> T:
     """Call a boto3 operation with the parameter, and again without it in a partition that does not know it."""
     from botocore.exceptions import ClientError
 

@@ -67,7 +67,7 @@ class RoleCache:
             credentials = entry["Credentials"]
             has_secrets = all(isinstance(credentials[name], str) for name in _SECRETS)
             has_time_zone = parse_timestamp(credentials["Expiration"]).tzinfo is not None
-        except (OSError, ValueError, LookupError, TypeError):
+        except OSError, ValueError, LookupError, TypeError:
             return None
         if has_secrets and has_time_zone:
             return entry

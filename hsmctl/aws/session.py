@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
 from threading import Lock, RLock
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from hsmctl import __version__
 from hsmctl.aws.connection_errors import ca_bundle_in_use, tls_error
@@ -90,8 +90,6 @@ class Caller:
     account: str
     arn: str
 
-
-Answer = TypeVar("Answer")
 
 _CONNECT_SECONDS = 3
 _CHANGE_SECONDS = 60
@@ -423,7 +421,7 @@ class Aws:
         endpoint_url = self._endpoint_url if self._is_emulator else None
         return cast("STSClient", self._connect("sts", self._region, endpoint_url, self._tries))
 
-    def _read_within_timeout(self, read: Callable[[], Answer]) -> Answer:
+    def _read_within_timeout[Answer](self, read: Callable[[], Answer]) -> Answer:
         """Return the result of `read`, or raise Unreachable if --timeout expires first.
 
         That also covers time outside a request, such as loading boto3 on a busy machine.

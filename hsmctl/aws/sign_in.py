@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from threading import RLock, local
-from typing import Any, TypeVar
+from typing import Any
 
 from botocore import __version__ as botocore_version
 from botocore import exceptions as boto
@@ -40,7 +40,6 @@ from hsmctl.base.progress import waiting_on
 from hsmctl.base.secret import Prompt, Secret
 from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, deadline_for_answer, timed_out
 
-T = TypeVar("T")
 _FROM_FILES = ("shared-credentials-file", "config-file")
 """botocore's names for the origins of credentials that are plain files, and cheap to read again."""
 _CORRECT_PROFILE = "correct the profile in ~/.aws/config"
@@ -151,7 +150,7 @@ class SignIn(Credentials):
                     MFA_CODES.record_failure(self._prompted_device, error)
                 raise
 
-    def _run_with_timeout(self, get: Callable[[], T]) -> T:
+    def _run_with_timeout[T](self, get: Callable[[], T]) -> T:
         """Run `get` on another thread, and give up after a long silence.
 
         botocore would wait for ever for a credential_process, which may itself be waiting for a person.

@@ -47,6 +47,6 @@ def _openssl_reads(certificates: bytes | str) -> bool:
 
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=certificates)
-    except (ssl.SSLError, TypeError):  # TypeError: the text is not ASCII
+    except ssl.SSLError, TypeError:  # TypeError: the text is not ASCII
         return False
     return True

@@ -42,7 +42,7 @@ def extensions_fault(certificate: x509.Certificate) -> str:
 
     try:
         list(certificate.extensions)
-    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         return f"{subject_of(certificate).rfc4514_string()} has a malformed extension, such as an empty list of names"
     return ""
 
@@ -69,7 +69,7 @@ def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> boo
             key.verify(*signed, ec.ECDSA(digest))
         else:
             certificate.verify_directly_issued_by(issuer)
-    except (InvalidSignature, ValueError, TypeError, UnsupportedAlgorithm):
+    except InvalidSignature, ValueError, TypeError, UnsupportedAlgorithm:
         return False
     return True
 

@@ -7,14 +7,10 @@ cluster or a host, when `fanout.py` runs the same work on many targets.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
-
-T = TypeVar("T")
-Default = TypeVar("Default")
 
 
 class Grade(Scale):
@@ -29,7 +25,7 @@ class Grade(Scale):
 
 
 @dataclass(frozen=True, slots=True)
-class Ok(Generic[T]):
+class Ok[T]:
     """The answer of a target."""
 
     value: T
@@ -42,11 +38,11 @@ class Failed:
     error: HsmctlError
 
 
-Outcome = Ok[T] | Failed
+type Outcome[T] = Ok[T] | Failed
 """The outcome of one target of a fan-out; a failed target never hides the others."""
 
 
-def value_or(outcome: Outcome[T] | None, default: Default) -> T | Default:
+def value_or[T, Default](outcome: Outcome[T] | None, default: Default) -> T | Default:
     """Return the target's answer, or the default if it failed or was not asked."""
     if isinstance(outcome, Ok):
         return outcome.value

@@ -10,7 +10,6 @@ import queue
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextvars import copy_context
-from typing import Generic, TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError
@@ -21,11 +20,8 @@ from hsmctl.base.time_limit import end_of_limit, timed_out
 WORKERS = 32
 """The most threads of one fan-out, which is enough for every HSM of the largest cluster."""
 
-Target = TypeVar("Target")
-Value = TypeVar("Value")
 
-
-class FanOut(Generic[Target, Value]):
+class FanOut[Target, Value]:
     """Starts the work on every target at once, and hands out the outcomes as they arrive.
 
     The work inherits its caller's time limit. The worker threads are daemons, so the program can exit while one hangs
@@ -76,7 +72,7 @@ class FanOut(Generic[Target, Value]):
                 self._answers.put((index, _capture_outcome(self._work, self._targets[index])))
 
 
-def fan_out(
+def fan_out[Target, Value](
     targets: Sequence[Target], work: Callable[[Target], Value], *, clock: Clock, deadline: float | None = None
 ) -> Iterator[tuple[Target, Outcome[Value]]]:
     """Run `work` on all targets in parallel, and yield each target with its outcome as it arrives.
@@ -96,7 +92,7 @@ def fan_out(
         yield target, running.timeout_at(index)
 
 
-def run_within(work: Callable[[], Value], what: str, *, clock: Clock, deadline: float | None = None) -> Value:
+def run_within[Value](work: Callable[[], Value], what: str, *, clock: Clock, deadline: float | None = None) -> Value:
     """Run `work` on another thread, and return its result if it arrives by `deadline` (see `fan_out`).
 
     Otherwise raises Unreachable, and abandons the thread.
@@ -115,7 +111,7 @@ def timeout_outcome(target: object) -> Failed:
     return Failed(timed_out(str(target), activity=Activity()))
 
 
-def _capture_outcome(work: Callable[[Target], Value], target: Target) -> Outcome[Value] | BaseException:
+def _capture_outcome[Target, Value](work: Callable[[Target], Value], target: Target) -> Outcome[Value] | BaseException:
     """Run the work and return its outcome. An unexpected exception is returned, or the thread would lose it."""
     try:
         return Ok(work(target))

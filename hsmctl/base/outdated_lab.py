@@ -22,7 +22,7 @@ def outdated_lab_error(folder: Path, endpoint_url: str | None = None) -> Conflic
     """
     try:
         supervisor = json.loads((folder / "supervisor.json").read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     version = supervisor.get("version", "0.1.0")  # 0.1.0 did not record its version
     if version == __version__ or is_stopped(folder):

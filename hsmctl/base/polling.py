@@ -9,14 +9,11 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Generator
 from datetime import timedelta
-from typing import TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.text_format import elapsed_text
 from hsmctl.base.time_limit import answer_timeout, seconds_left
-
-T = TypeVar("T")
 
 _FIRST_PAUSE = 0.2
 _BACKOFF = 1.5
@@ -24,7 +21,7 @@ LONGEST_OUTAGE = timedelta(minutes=10)
 _FIRST_OUTAGE_PAUSE = 0.5
 _LONGEST_OUTAGE_PAUSE = 15.0
 
-Wait = Generator[str, None, T]
+type Wait[T] = Generator[str, None, T]
 """Yields a description of each state that was seen; returns the final value."""
 
 
@@ -32,7 +29,7 @@ class DuringOutage(str):
     """The progress text of a wait that AWS does not answer."""
 
 
-def outlast_outage(read: Callable[[], T], clock: Clock, deadline: float = math.inf) -> Wait[T]:
+def outlast_outage[T](read: Callable[[], T], clock: Clock, deadline: float = math.inf) -> Wait[T]:
     """Return the value of `read`, which is repeated while it fails with an outage. It must change nothing.
 
     Raises Unreachable after `LONGEST_OUTAGE`, at the command's time limit, or at the monotonic time `deadline`. That
@@ -57,7 +54,7 @@ def outlast_outage(read: Callable[[], T], clock: Clock, deadline: float = math.i
         pause = min(pause * _BACKOFF, _LONGEST_OUTAGE_PAUSE)
 
 
-def poll_until(
+def poll_until[T](
     look: Callable[[], T],
     done: Callable[[T], bool],
     says: Callable[[T], str],

@@ -13,13 +13,10 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from datetime import timedelta
-from typing import TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import TimedOut
 from hsmctl.base.text_format import count_of_total, elapsed_text
-
-T = TypeVar("T")
 
 PROGRESS = logging.getLogger("hsmctl.progress")
 """Takes short messages at the level DEBUG, such as `3 of 5 answered`."""
@@ -83,7 +80,7 @@ class Activity:
         tallies = [entry for entry in self._entries[::-1] if isinstance(entry, Tally) and entry.items]
         return max(tallies, key=lambda tally: tally.seconds_to_go or 0.0, default=None)
 
-    def read_so_far(self, kind: type[T]) -> list[T]:
+    def read_so_far[T](self, kind: type[T]) -> list[T]:
         """Return the items of class `kind` from the unfinished listing that has read the most of them."""
         tallies = [entry for entry in self._entries[:] if isinstance(entry, Tally)]
         listings = [[item for item in tally.items[:] if isinstance(item, kind)] for tally in tallies]
@@ -97,7 +94,7 @@ class Activity:
         stays_open = False
         try:
             yield
-        except (TimedOut, KeyboardInterrupt):
+        except TimedOut, KeyboardInterrupt:
             stays_open = True
             raise
         finally:

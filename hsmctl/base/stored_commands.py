@@ -59,7 +59,7 @@ def restore_advice(record: Mapping[str, Any], cluster: str | None = None) -> Map
     """
     try:
         texts = [join_text("", map(_decode_part, parts)) for parts in record[_FIELD]]
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         return record
     advice_by_text: dict[str, str] = {text: for_cluster(text, cluster) for text in texts if isinstance(text, Advice)}
     return {name: _with_advice(value, advice_by_text) for name, value in record.items() if name != _FIELD}

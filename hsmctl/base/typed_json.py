@@ -13,11 +13,10 @@ from enum import Enum
 from functools import cache, partial
 from inspect import isroutine, signature
 from types import UnionType
-from typing import Any, TypeVar, cast, get_args, get_origin, get_type_hints
+from typing import Any, cast, get_args, get_origin, get_type_hints
 
 from hsmctl.base.text_format import printable, short_label
 
-T = TypeVar("T")
 _Reader = Callable[[Any], Any]
 
 _JSON_TYPES: Mapping[type, str] = {
@@ -61,12 +60,12 @@ class StoredForm:
     """Whether unknown members are refused."""
 
 
-def read_as(kind: type[T], value: object, *forms: StoredForm) -> T:
+def read_as[T](kind: type[T], value: object, *forms: StoredForm) -> T:
     """Convert a JSON value to this type, or raise JsonMismatch."""
     return cast("T", _reader(cast("Any", kind), forms)(value))
 
 
-def read_member(document: object, name: str, kind: type[T], *forms: StoredForm, default: T | None = None) -> T:
+def read_member[T](document: object, name: str, kind: type[T], *forms: StoredForm, default: T | None = None) -> T:
     """Convert one member of a JSON object, or raise JsonMismatch. With a `default`, it may be absent or null."""
     members = _expect(dict, document)
     if default is not None and members.get(name) is None:
@@ -143,7 +142,7 @@ def _read_row(readers: Collection[_Reader], value: object) -> tuple[object, ...]
     items = _expect(list, value)
     if len(items) != len(readers):
         raise JsonMismatch(f"is not a list of {len(readers)} values")
-    return tuple(map(_read_at, range(len(items)), readers, items))
+    return tuple(map(_read_at, range(len(items)), readers, items, strict=True))
 
 
 def _read_at(place: str | int, read: _Reader, value: object) -> object:
@@ -163,5 +162,5 @@ def _expect(kind: type, value: object) -> Any:  # noqa: ANN401 - JSON
 def _decode(expected: str, convert: _Reader, value: object) -> object:
     try:
         return convert(value)
-    except (OverflowError, TypeError, ValueError):
+    except OverflowError, TypeError, ValueError:
         raise JsonMismatch(f"is not {expected}") from None

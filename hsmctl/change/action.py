@@ -10,7 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, ClassVar, Generic, Self, TypeVar
+from typing import Any, ClassVar, Self
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.polling import Wait
@@ -21,15 +21,13 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 
-ServiceT = TypeVar("ServiceT")
-
 
 class CannotTell(Exception):
     """There is no way to find out whether a step has happened."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class Action(Inputs, ABC, Generic[ServiceT]):
+class Action[ServiceT](Inputs, ABC):
     """A kind of step, such as creating an HSM. The fields of a subclass are the inputs that the journal stores.
 
     `action`, `impact` and `run` are required. The `results` that a method gets are those of the earlier steps.
@@ -157,6 +155,6 @@ class ServedAction:
     service: object
 
 
-def served_by(service: ServiceT, *kinds: type[Action[ServiceT]]) -> dict[str, ServedAction]:
+def served_by[ServiceT](service: ServiceT, *kinds: type[Action[ServiceT]]) -> dict[str, ServedAction]:
     """Return entries for `Playbook.actions`: these kinds of step, which work with `service`."""
     return {kind.action: ServedAction(kind, service) for kind in kinds}

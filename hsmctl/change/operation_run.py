@@ -18,7 +18,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from hsmctl.aws.account import Account
 from hsmctl.aws.cluster import next_command
@@ -56,7 +56,6 @@ from hsmctl.change.safety import OperationChecks, with_resuming_advice
 from hsmctl.change.storage import Journal
 
 _logger = logging.getLogger(__name__)
-T = TypeVar("T")
 
 _PAUSE_SECONDS = 5.0
 _CHECKS_VALID = timedelta(minutes=5)
@@ -157,7 +156,7 @@ class OperationRun:
         yield StepDone(record.number, step_results)
         return step_results
 
-    def _call(self, record: StepRecord, call: Callable[[], T], *, is_wait: bool) -> Generator[Event, None, T]:
+    def _call[T](self, record: StepRecord, call: Callable[[], T], *, is_wait: bool) -> Generator[Event, None, T]:
         """Return the value of `call`. As part of a wait it is repeated during an outage, which counts as a pause."""
         if not is_wait:
             return call()
@@ -172,7 +171,7 @@ class OperationRun:
             self.checks.note_pause()
             yield StepProgress(record.number, text, self.clock.now() - began)
 
-    def _confirm_lock(self, record: StepRecord) -> Generator[Event, None, None]:
+    def _confirm_lock(self, record: StepRecord) -> Generator[Event]:
         """Check that the lock is still held.
 
         This comes after `step-started` is recorded, so that a machine which takes the lock later is sure to see that

@@ -247,7 +247,7 @@ class OperationChecks:
                     yield self.read(check.without_waiting(), readers, operation.found)
             if is_next:
                 yield from self.plan_again(operation)
-        except (Denied, Interrupted):
+        except Denied, Interrupted:
             raise
         except OperationFailed as error:
             yield Precondition(

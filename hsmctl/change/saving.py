@@ -14,9 +14,7 @@ import stat
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
-
-from typing_extensions import override
+from typing import TYPE_CHECKING, Any, override
 
 from hsmctl.base.errors import Denied, HsmctlError, Partial, file_errors
 from hsmctl.base.polling import Wait

@@ -16,7 +16,7 @@ from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
-from typing import TypeVar, assert_never
+from typing import assert_never
 
 import click
 
@@ -51,8 +51,6 @@ from hsmctl.cli.parameters import Rare
 from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import LONG
-
-T = TypeVar("T")
 
 _FIRST_PAUSE = timedelta(seconds=30)
 _LONGEST_PAUSE = timedelta(minutes=5)
@@ -399,7 +397,7 @@ def run_with_progress(
     raise HsmctlError("the operation ended without a result")
 
 
-def wait_with_progress(session: Session, states: Generator[str, None, T]) -> T:
+def wait_with_progress[T](session: Session, states: Generator[str, None, T]) -> T:
     """Run a waiting generator to its end, print each new state that it yields, and return its result.
 
     Raises Unreachable if the time limit has passed.

@@ -212,5 +212,5 @@ def _read_cache(path: Path) -> dict[str, Any]:
         if document["format"] != _FORMAT:
             return {}
         return dict(document["places"])
-    except (OSError, ValueError, TypeError, KeyError):
+    except OSError, ValueError, TypeError, KeyError:
         return {}

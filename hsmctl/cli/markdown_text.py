@@ -128,7 +128,7 @@ def _table_lines(rows: Sequence[Sequence[str]], columns: int) -> Iterator[str]:
         lines_by_cell = [_wrap(cell, column_width) for cell, column_width in zip(row, widths, strict=True)]
         for line in range(max(map(len, lines_by_cell))):
             texts = ("".join(cell_lines[line : line + 1]) for cell_lines in lines_by_cell)
-            yield _GAP.join(map(ljust, texts, widths)).rstrip()
+            yield _GAP.join(map(ljust, texts, widths, strict=True)).rstrip()
         if number == 0:
             yield _GAP.join("-" * column_width for column_width in widths)
 

@@ -18,7 +18,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
-from typing import BinaryIO, TextIO, TypeVar, assert_never
+from typing import BinaryIO, TextIO, assert_never
 
 import click
 
@@ -33,8 +33,6 @@ from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.suggestions import with_runnable_commands
 from hsmctl.cli.table import Heading
 from hsmctl.cli.view import AnswerOrigin, MonitoringResult, Page, View
-
-T = TypeVar("T")
 
 
 class Format(StrEnum):
@@ -113,7 +111,7 @@ class Output:
         if self.query is not None:
             _compile_query(self.query)
 
-    def answer(
+    def answer[T](
         self, view: View[T], document: T, origin: AnswerOrigin, now: datetime, warnings: tuple[str, ...], code: int
     ) -> int:
         """Write the document in the chosen format, and return `code`, or the Nagios state for `-o nagios`.
@@ -166,7 +164,7 @@ class Output:
                 assert_never(self.format)
         return code
 
-    def runnable(self, document: T) -> T:
+    def runnable[T](self, document: T) -> T:
         """Return the document or text with the cluster and context added to each suggested command.
 
         A plain `str` holds no suggested command, because those are of a subclass, so it is returned as it is.
@@ -314,7 +312,7 @@ class Output:
         else:
             self.write(json_text(matches))
 
-    def _write_table(self, view: View[T], document: T, now: datetime) -> None:
+    def _write_table[T](self, view: View[T], document: T, now: datetime) -> None:
         """Write a table or details; if there is nothing to show, say so on standard error."""
         if view.nothing and not view.items(document):
             self.say(view.nothing)
@@ -391,7 +389,7 @@ def _escape_controls(line: str) -> str:
     return printable(line.expandtabs())
 
 
-def envelope(
+def envelope[T](
     view: View[T],
     document: T,
     origin: AnswerOrigin,
@@ -447,7 +445,7 @@ def _error_code(error: HsmctlError, code: int) -> str:
     return ExitCode(code).name.lower()
 
 
-def _verdict(view: View[T], document: T) -> MonitoringResult:
+def _verdict[T](view: View[T], document: T) -> MonitoringResult:
     """Return the document's result for the monitoring formats, which only checks have."""
     if view.check is None:
         raise UsageError(view.schema, "it is not a check", "-o json")

@@ -12,7 +12,7 @@ from copy import copy
 from itertools import takewhile
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, cast
 
 import click
 from click.core import ParameterSource
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 
     from hsmctl.base.output_files import FileKind
 
-F = TypeVar("F", bound=Callable[..., object])
 ALL = "all"
 """The value of --regions that means every region."""
 
@@ -159,7 +158,7 @@ def default_limit(overall: str = USUAL_LIMIT) -> str:
     return f"while answers arrive, at most {overall}"
 
 
-def timeout_option(*, says: str = "Time limit.") -> Callable[[F], F]:
+def timeout_option[F: Callable[..., object]](*, says: str = "Time limit.") -> Callable[[F], F]:
     """Return the option --timeout, for a command that keeps to `base.time_limit` by itself.
 
     Args:

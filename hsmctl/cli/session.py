@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, TextIO, TypeVar
+from typing import TYPE_CHECKING, TextIO
 
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command, ShellContext
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from hsmctl.aws.account import Account
     from hsmctl.change.rules.plan import Plan
 
-T = TypeVar("T")
 Connect = Callable[[Settings, Callable[[Prompt], Secret]], Connection]
 """A function that opens a connection, given the settings and a function that prompts for secrets."""
 
@@ -264,7 +263,7 @@ class Session:
             self.connection.account.keep_answers()
         return self.connection.account
 
-    def show(
+    def show[T](
         self,
         view: View[T],
         document: T,
@@ -292,7 +291,7 @@ class Session:
             for notice in self.connection.skip_notices.take():
                 self.out.say("warning: " + notice)
 
-    def show_local(
+    def show_local[T](
         self,
         view: View[T],
         document: T,

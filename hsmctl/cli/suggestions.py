@@ -12,17 +12,16 @@ from collections.abc import Callable
 from dataclasses import fields, is_dataclass, replace
 from functools import cache
 from operator import is_
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from hsmctl.base.command import Advice, ShellContext, for_cluster, in_context
 from hsmctl.base.settings import Context, ContextKind, Flags
 
-T = TypeVar("T")
 _PLAIN = frozenset({str, int, float, bool, bytes, type(None)})
 """The types that cannot contain a suggested command. `Advice` is a subclass of `str`, and is not among them."""
 
 
-def with_runnable_commands(
+def with_runnable_commands[T](
     document: T, context: ShellContext, cluster: str | None, *, reword: Callable[[str], str] = str
 ) -> T:
     """Return the document or text with the cluster and context added to its suggested commands.
@@ -78,7 +77,7 @@ class _Completion:
         completed = self._completed[cluster]
         if type(value) in (tuple, list):
             elements = [completed.get(id(element)) or self.complete(element, cluster) for element in value]
-            if all(map(is_, elements, value)):
+            if all(map(is_, elements, value, strict=True)):
                 return value
             return type(value)(elements)
         if type(value) is dict:

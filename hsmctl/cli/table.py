@@ -9,12 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import shorten
 
-T = TypeVar("T")
 _SHORTEST = 13
 """The minimum length of a shortened id: `cluste…4d5e6f`."""
 _GAP = "  "
@@ -24,7 +22,7 @@ USUAL_WIDTH = 100
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Column(Generic[T]):
+class Column[T]:
     """One column: its title, and the text of its cell for a row."""
 
     title: str
@@ -43,7 +41,7 @@ class Heading(str):
     __slots__ = ()
 
 
-def table(columns: Sequence[Column[T]], rows: Sequence[T], *, wide: bool, width: int | None) -> list[str]:
+def table[T](columns: Sequence[Column[T]], rows: Sequence[T], *, wide: bool, width: int | None) -> list[str]:
     """Return a heading and a line for each row. Columns whose cells are all empty are left out.
 
     Args:
@@ -103,7 +101,7 @@ def wrap_words(first: str, words: Iterable[str], width: int | None, indent: int)
     yield line
 
 
-def _shrink(columns: Sequence[Column[T]], widths: list[int], width: int) -> None:
+def _shrink[T](columns: Sequence[Column[T]], widths: list[int], width: int) -> None:
     """Make columns of ids and labels narrower, widest first, until the line fits or all have their minimum width."""
     while sum(widths) + len(_GAP) * (len(widths) - 1) > width:
         shrinkable = [index for index, column in enumerate(columns) if column.shrinks and widths[index] > _SHORTEST]
@@ -122,7 +120,7 @@ def _shorten_to_width(text: str, width: int) -> str:
     return fitted
 
 
-def _pad_column(column: Column[T], cells: Sequence[str], width: int) -> list[str]:
+def _pad_column[T](column: Column[T], cells: Sequence[str], width: int) -> list[str]:
     """Return the title and the cells of a column, each padded or shortened to this width."""
     pad = str.rjust if column.right else str.ljust
     texts = [column.title, *cells]

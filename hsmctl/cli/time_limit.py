@@ -9,17 +9,15 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import Concatenate, ParamSpec
+from typing import Concatenate
 
 from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import timeout_option
 from hsmctl.cli.session import Session
 
-P = ParamSpec("P")
 
-
-def time_limited() -> Callable[[Callable[Concatenate[Session, P], int]], Callable[..., int]]:
+def time_limited[**P]() -> Callable[[Callable[Concatenate[Session, P], int]], Callable[..., int]]:
     """Return a decorator that adds --timeout to a command, and interrupts the command at that limit."""
 
     def add(function: Callable[Concatenate[Session, P], int]) -> Callable[..., int]:

@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from importlib import import_module
 from inspect import cleandoc
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, cast
+from typing import TYPE_CHECKING, Any, Concatenate, cast
 
 import click
 from click.core import ParameterSource
@@ -55,8 +55,7 @@ from hsmctl.cli.time_options import Seconds
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-P = ParamSpec("P")
-VerbFunction = Callable[Concatenate[Session, P], int]
+type VerbFunction[**P] = Callable[Concatenate[Session, P], int]
 """A command: a function that gets the session and the typed values, and returns an exit code."""
 
 _SHARED_TITLE = "Options of every command"
@@ -256,7 +255,7 @@ class _RareShared(Shared, Rare):
     """An option of every command that few people need."""
 
 
-def verb(
+def verb[**P](
     name: str,
     *examples: str,
     checks: bool = False,

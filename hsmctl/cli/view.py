@@ -11,14 +11,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from types import GenericAlias
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.scale import NagiosState
 from hsmctl.cli.table import Column, table
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,7 +68,7 @@ class MonitoringResult:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class View(Generic[T]):
+class View[T]:
     """Describes how one kind of document is written."""
 
     schema: str
@@ -126,7 +124,7 @@ class AnswerOrigin:
     region: str | None
 
 
-def list_view(
+def list_view[T](
     schema: str,
     row: type[T],
     columns: Sequence[Column[T]],

@@ -9,8 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import timedelta
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command

@@ -17,9 +17,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
 from http import HTTPStatus
-from typing import ClassVar, TypeVar
-
-from typing_extensions import override
+from typing import ClassVar, override
 
 from hsmctl.aws.cluster import SERVING_STATES, Backup, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal, http_status, is_refused_as_sent
@@ -56,8 +54,6 @@ from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
 from hsmctl.state.recall import do_keys_differ
 
-T = TypeVar("T")
-
 _TIME_LIMIT = timedelta(hours=1)
 _REPLACED_WITHIN = timedelta(minutes=10)
 """How long to wait for the replacement of an HSM that disappeared; AWS documents no figure."""
@@ -85,7 +81,9 @@ class _HsmAction(Action[Service]):
                 Command("hsm list", cluster=cluster.cluster_id),
             )
 
-    def _poll_until(self, read: Callable[[], T], is_done: Callable[[T], bool], describe: Callable[[T], str]) -> Wait[T]:
+    def _poll_until[T](
+        self, read: Callable[[], T], is_done: Callable[[T], bool], describe: Callable[[T], str]
+    ) -> Wait[T]:
         """Call `read` until `is_done` accepts its value, and yield `describe` of the value as progress."""
         return poll_until(
             read,

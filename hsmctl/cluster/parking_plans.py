@@ -8,8 +8,7 @@ was to be deleted last has failed.
 from __future__ import annotations
 
 from dataclasses import replace
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.command import Command

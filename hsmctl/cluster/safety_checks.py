@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
-from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, Hsm, HsmState
 from hsmctl.aws.metrics import Sample, Samples
@@ -34,8 +33,6 @@ from hsmctl.cluster.rules.safety_checks import UNREAD_LIFE, Removal, removal_of
 from hsmctl.cluster.rules.staying import HealthReports, HostView, HsmLife, expect_life, judge_life, staying_hsms
 from hsmctl.connection import Service
 from hsmctl.state.rules.roster import FIRST_METRICS
-
-T = TypeVar("T")
 
 Waivers = Mapping[SafetyCheck, str]
 """Safety checks that the operator waived, each with the reason."""
@@ -282,7 +279,7 @@ def _working_count(cluster: Cluster, reports: HealthReports) -> int:
     return len(staying_hsms(cluster, (), reports.unhealthy_ids))
 
 
-def _outcome(read: Callable[[], T]) -> Outcome[T]:
+def _outcome[T](read: Callable[[], T]) -> Outcome[T]:
     """Return the result of a read, or its error."""
     try:
         return Ok(read())

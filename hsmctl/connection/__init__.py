@@ -25,7 +25,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict
@@ -75,8 +75,6 @@ if TYPE_CHECKING:
     from hsmctl.token.login import Login
     from hsmctl.token.token_opener import TokenOpener
 
-T = TypeVar("T")
-
 
 @dataclass
 class Connection:
@@ -101,7 +99,7 @@ class Connection:
     def __post_init__(self) -> None:
         self.logins = Logins(self)
 
-    def use(self, kind: Callable[..., T]) -> T:
+    def use[T](self, kind: Callable[..., T]) -> T:
         """Return this connection's instance of a service or adapter class, and create it on first use.
 
         The class is called with the connection. An adapter that also works without a connection has a class method
@@ -501,7 +499,7 @@ class Service:
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
 
-    def use(self, kind: Callable[..., T]) -> T:
+    def use[T](self, kind: Callable[..., T]) -> T:
         """Return another service, or an adapter, of the same connection."""
         return self.connection.use(kind)
 

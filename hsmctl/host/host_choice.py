@@ -14,7 +14,6 @@ from contextlib import ExitStack
 from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Generic, TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, Unreachable
@@ -23,8 +22,6 @@ from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.host.rules.skipped_hosts import Overtaken, naming_every_host, skipped_host
 from hsmctl.host.skip_notices import SkipNotices
 
-T = TypeVar("T")
-"""The "program": whatever the caller starts on a host, such as a cloudhsm-cli session."""
 HEAD_START_SECONDS = 10.0
 """How long a host may be silent before the next is tried in parallel. The slow host can still win. A healthy host
 behind Session Manager needs about 5 s for the tunnel, and a few more to log in and read the client's files."""
@@ -35,8 +32,8 @@ _POSTPONED_SECONDS = 30.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostSearch(Generic[T]):
-    """Says how one program is started on the hosts of a cluster."""
+class HostSearch[T]:
+    """Says how one program, such as a cloudhsm-cli session, is started on the hosts of a cluster."""
 
     cluster_id: str
     hosts: Sequence[str]
@@ -49,7 +46,7 @@ class HostSearch(Generic[T]):
 
 
 @dataclass(eq=False)
-class _HostAttempt(Generic[T]):
+class _HostAttempt[T]:
     """Tracks how far the start on one host has come."""
 
     host: str
@@ -126,7 +123,7 @@ class HostChoice:
         self._head_start = head_start
         self._postponed: dict[tuple[str, str], tuple[float, _Failure]] = {}
 
-    def start(self, search: HostSearch[T], stack: ExitStack, skipped: list[SkippedHost] | None = None) -> T:
+    def start[T](self, search: HostSearch[T], stack: ExitStack, skipped: list[SkippedHost] | None = None) -> T:
         """Start the program on the first host that works, and return it; it stays open until `stack` is closed.
 
         Hosts that have recently refused or failed slowly are "postponed": they are tried last. `_postponed` holds, by
@@ -164,7 +161,7 @@ class HostChoice:
         self._notices.add(search.cluster_id, used_host, skipped_hosts, are_shown=skipped is not None)
         return program
 
-    def _postponed_failures(self, search: HostSearch[T]) -> dict[str, _Failure]:
+    def _postponed_failures[T](self, search: HostSearch[T]) -> dict[str, _Failure]:
         return {
             host: failure
             for (cluster_id, host), (until, failure) in self._postponed.copy().items()
@@ -183,7 +180,7 @@ class HostChoice:
         if host := skipped_host(name, cluster_id, error, serves=True, has_other_hosts=True):
             self._record_failure(cluster_id, host, _Failure(error, serves=True, seconds=_COSTLY_SECONDS), used_host)
 
-    def _try_in_turn(
+    def _try_in_turn[T](
         self, search: HostSearch[T], waiting_hosts: list[str], stack: ExitStack, failures: dict[str, _Failure]
     ) -> tuple[str, T] | None:
         """Return the first host that connects, with its program, or None if all fail.
@@ -232,7 +229,7 @@ class HostChoice:
         return None
 
 
-def _try_alone(search: HostSearch[T], stack: ExitStack, failures: dict[str, _Failure]) -> tuple[str, T] | None:
+def _try_alone[T](search: HostSearch[T], stack: ExitStack, failures: dict[str, _Failure]) -> tuple[str, T] | None:
     """Try the only host without a thread. Return it with its program, or None if it cannot be prepared."""
     (host,) = search.hosts
     try:
@@ -243,7 +240,7 @@ def _try_alone(search: HostSearch[T], stack: ExitStack, failures: dict[str, _Fai
     return host, connect()
 
 
-def _describe_failures(
+def _describe_failures[T](
     search: HostSearch[T], hosts: Sequence[str], failures: Mapping[str, _Failure]
 ) -> list[SkippedHost]:
     """Describe those of `hosts` that have failed, except hosts that belong to another cluster."""
@@ -261,7 +258,7 @@ def _describe_failures(
     return list(filter(None, described))
 
 
-def _final_error(search: HostSearch[T], failures: Mapping[str, _Failure]) -> HsmctlError:
+def _final_error[T](search: HostSearch[T], failures: Mapping[str, _Failure]) -> HsmctlError:
     """Return the error of a search in which no host worked.
 
     It lists the reasons of all hosts. It has the type and hint of the first host that serves the cluster, or else of

@@ -21,7 +21,7 @@ def check_unused_by_kms(key_stores: AwsKeyStores, cluster_id: str) -> None:
     """
     try:
         stores = key_stores.all()
-    except (Denied, Unreachable):
+    except Denied, Unreachable:
         # For kmsuser this raises Denied; the empty name stands for a key store that is unknown.
         check_may_touch(KMS_USER, key_store="")
         return

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
@@ -45,7 +45,6 @@ if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
     from hsmctl.host.io.client_hosts import HostConnections
 
-T = TypeVar("T")
 _logger = logging.getLogger(__name__)
 _CONFIG_VARIABLE = "CLOUDHSM_CONFIG_FILENAME"
 _READ = (
@@ -140,7 +139,9 @@ class LibraryCheck:
             return not isinstance(error, NotServing)
         return True
 
-    def search(self, token: Replica, deadline: float, start: Callable[[LibrarySetup, ExitStack], T]) -> HostSearch[T]:
+    def search[T](
+        self, token: Replica, deadline: float, start: Callable[[LibrarySetup, ExitStack], T]
+    ) -> HostSearch[T]:
         """Describe, for `HostChoice`, how to find a host with the library for an implied token and start it.
 
         The search raises NoLibrary if no host has a usable library, but cloudhsm-cli serves the cluster on one.

@@ -11,8 +11,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command

@@ -8,9 +8,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState
 from hsmctl.aws.cluster_section import forgetting_fix

@@ -7,8 +7,7 @@ activation, and the report of what a deleted cluster leaves behind. `cluster up`
 from __future__ import annotations
 
 from dataclasses import replace
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.access.client_updates import ClientUpdates
 from hsmctl.access.reach_check import ReachCheck, with_reach_check

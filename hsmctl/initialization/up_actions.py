@@ -11,9 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import ClassVar
-
-from typing_extensions import override
+from typing import ClassVar, override
 
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.client_steps import ClientSteps, install_ca_step

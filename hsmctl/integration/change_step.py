@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
-
-from typing_extensions import override
+from typing import ClassVar, override
 
 from hsmctl.change.action import Action
 from hsmctl.change.rules.operation import StepResults

@@ -10,8 +10,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.findings import Finding, FindingLevel

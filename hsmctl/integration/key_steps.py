@@ -14,8 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.base.errors import AlreadyExists, Conflict, UsageError
 from hsmctl.base.findings import FindingLevel

@@ -11,9 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from datetime import timedelta
 from functools import partial
-from typing import TypeVar
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.aws.errors import KmsStateRefusal
 from hsmctl.aws.iam_policy import REQUEST_TAG
@@ -37,8 +35,6 @@ from hsmctl.kms.rules.preflight import hsms_in_zones
 from hsmctl.kms.rules.store import CONNECTED, has_state
 from hsmctl.kms.rules.usage import check_not_recently_used
 from hsmctl.kms.store_checks import StoreChecks
-
-T = TypeVar("T")
 
 KEY_ID = "kms_key_id"
 """The name of the key's id among the results of steps."""
@@ -180,7 +176,7 @@ class KmsKeyStep(Action[KmsKeys]):
     def _key_id(self, results: StepResults) -> str:
         return self.kms_key_id or results[KEY_ID]
 
-    def _when_visible(self, call: Callable[[str], T], results: StepResults) -> Wait[T]:
+    def _when_visible[T](self, call: Callable[[str], T], results: StepResults) -> Wait[T]:
         """Call a function with the step's key id, and retry while KMS may not yet see the key or its new state.
 
         KMS is eventually consistent, so one response that shows a change says nothing about the next. Retrying is safe,

@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.polling import Wait

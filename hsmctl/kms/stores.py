@@ -8,8 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore

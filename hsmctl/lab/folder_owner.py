@@ -114,7 +114,7 @@ def _process_start_time(pid: int) -> int | None:
     """Return the start time of a process in clock ticks since boot, or None if it does not exist."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     # The second field is the program's name in parentheses and may hold anything; the start time is the 22nd.
     return int(stat.rpartition(")")[2].split()[19])

@@ -55,7 +55,7 @@ def find_supervisor(lab: LabFolder) -> SupervisorClient | None:
         process_record = json.loads(lab.supervisor.read_text())
         token = json.loads(lab.configuration.read_text())["control_token"]
         status, answer = _send_request(process_record["port"], "GET", "health", _HEALTH_SECONDS, {})
-    except (OSError, http.client.HTTPException, ValueError):
+    except OSError, http.client.HTTPException, ValueError:
         return None
     if status != http.client.OK or answer.get("pid") != process_record["pid"]:
         return None

@@ -187,7 +187,7 @@ class Application:
     def _begin_session(self, address: str) -> None:
         try:
             connection = HsmConnection(address, PORT, self._cluster, _CONNECT_SECONDS)
-        except (Disconnected, HsmRefusal):
+        except Disconnected, HsmRefusal:
             return
         try:
             connection.ask("login", user=self._user, password=self._password, token={"tokens": []})

@@ -12,9 +12,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from hashlib import sha256
-from typing import assert_never
-
-from typing_extensions import override
+from typing import assert_never, override
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.base.clock import SystemClock

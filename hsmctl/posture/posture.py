@@ -464,7 +464,7 @@ class PostureChecks(Service):
         try:
             replicas = self._own_replicas(cluster)
             all_keys = listings.list(replicas, seconds=seconds)
-        except (Conflict, UsageError):
+        except Conflict, UsageError:
             if (empty := listings.without_login(cluster, seconds=seconds)) is None:
                 raise
             all_keys = empty

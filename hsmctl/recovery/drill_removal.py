@@ -12,8 +12,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from itertools import islice
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal

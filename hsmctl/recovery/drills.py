@@ -16,8 +16,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.access.mtls_guard import MtlsGuard
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState

@@ -7,13 +7,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.evidence import Outcome
 from hsmctl.base.fanout import FanOut, timeout_outcome
-
-T = TypeVar("T")
 
 
 class TimedReads:
@@ -24,12 +21,12 @@ class TimedReads:
         self._clock = clock
         self.deadline = clock.monotonic() + seconds
 
-    def start(self, name: str, read: Callable[[], T]) -> Callable[[], Outcome[T]]:
+    def start[T](self, name: str, read: Callable[[], T]) -> Callable[[], Outcome[T]]:
         """Start one read; `name` is its source, such as "CloudWatch", for the error if it times out."""
         wait = self.start_each([name], lambda _: read())
         return lambda: wait()[name]
 
-    def start_each(self, names: Sequence[str], read: Callable[[str], T]) -> Callable[[], dict[str, Outcome[T]]]:
+    def start_each[T](self, names: Sequence[str], read: Callable[[str], T]) -> Callable[[], dict[str, Outcome[T]]]:
         """Start `read(name)` for each name. A read that misses the deadline gets a timeout error as its outcome."""
         fan_out = FanOut(names, read, self._clock)
 

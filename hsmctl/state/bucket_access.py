@@ -12,7 +12,6 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime
-from typing import TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command
@@ -21,8 +20,6 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.state.io.s3_bucket import Bucket, BucketObject
 from hsmctl.state.io.state_copy import StateCopy
-
-T = TypeVar("T")
 
 PAUSE_SECONDS = 10.0
 """For this long after the bucket did not answer, requests fail at once, so that a command waits only once."""
@@ -94,7 +91,7 @@ class BucketAccess:
                     objects_by_key[key] = outcome.value
             yield objects_by_key
 
-    def call_with_retries(self, request: Callable[[], T]) -> T:
+    def call_with_retries[T](self, request: Callable[[], T]) -> T:
         """Call `request`, and retry it a few times if the bucket times out.
 
         This is for requests that a short delay of S3 must not fail. There is no retry if the bucket has never answered
@@ -153,7 +150,7 @@ class BucketAccess:
             self._reported_consequences.add(consequence)
             _logger.warning("%s (%s)", consequence, error)
 
-    def _send_request(self, request: Callable[[], T]) -> T:
+    def _send_request[T](self, request: Callable[[], T]) -> T:
         """Send a request, or repeat the last error if the bucket was unreachable a moment ago."""
         if self._last_outage and self._clock.monotonic() - self._last_outage[0] < PAUSE_SECONDS:
             raise BucketFailed(self.url, self._last_outage[1])

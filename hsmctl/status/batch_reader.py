@@ -9,15 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.fanout import run_within
 from hsmctl.connection import Connection
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.status import StatusChecks, StatusOptions
-
-T = TypeVar("T")
 
 SLOW_SECONDS = 600.0
 """How long the account and a cluster's backups are cached; CloudHSM makes about one backup a day."""
@@ -102,7 +100,7 @@ class BatchReader:
             self._backups[cluster_id] = cached
         return cached.backups
 
-    def _read_with_timeout(self, read: Callable[[], T]) -> T:
+    def _read_with_timeout[T](self, read: Callable[[], T]) -> T:
         return run_within(read, "CloudHSM", clock=self._clock, deadline=self._clock.monotonic() + self._options.seconds)
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import HsmctlError
@@ -19,8 +18,6 @@ from hsmctl.change.running import examine_open_operations
 from hsmctl.connection import Service
 from hsmctl.status.rules.drill_leftovers import drill_of, find_leftovers
 from hsmctl.status.rules.unfinished import UnfinishedWork, interrupted_work, leftover_work, unread_work
-
-T = TypeVar("T")
 
 
 class UnfinishedWorkFinder(Service):
@@ -100,7 +97,7 @@ class UnfinishedWorkFinder(Service):
     def _may_be_in_region(self, operation: Operation) -> bool:
         return not operation.plan.account or operation.plan.region in ("", self.plane.region)
 
-    def _read_with_deadline(self, read: Callable[[], T], source: str, deadline: float) -> T:
+    def _read_with_deadline[T](self, read: Callable[[], T], source: str, deadline: float) -> T:
         return run_within(read, source, clock=self.clock, deadline=deadline)
 
     def _find_drill_leftovers(self, operations: Sequence[Operation]) -> list[UnfinishedWork]:

@@ -16,7 +16,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import cache
-from typing import TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
@@ -31,8 +30,7 @@ from hsmctl.token.rules.mechanism import UNSUPPORTED, explain_missing
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.return_values import LOST
 
-T = TypeVar("T")
-Work = Callable[[Replica, Token], T]
+type Work[T] = Callable[[Replica, Token], T]
 """A task that gets the replica and its logged-in token."""
 
 _logger = logging.getLogger(__name__)
@@ -47,7 +45,7 @@ class TokenOpener:
     login: Callable[[Replica], Login]
     """Returns the user and password for a replica. It may prompt for the password."""
 
-    def read(self, replicas: Sequence[Replica], seconds: float, work: Work[T]) -> T:
+    def read[T](self, replicas: Sequence[Replica], seconds: float, work: Work[T]) -> T:
         """Run work that changes nothing on the first replica that answers, within `seconds`.
 
         A lost session is opened again once. Each replica but the last gets half of the remaining time, so that one that
@@ -86,7 +84,7 @@ class TokenOpener:
                     return
         raise error
 
-    def change(self, replicas: Sequence[Replica], seconds: float, work: Work[T]) -> T:
+    def change[T](self, replicas: Sequence[Replica], seconds: float, work: Work[T]) -> T:
         """Run work that changes something or uses a key, once, on the first replica that answers."""
         with self.open_first(replicas, seconds) as (replica, token):
             return work(replica, token)
@@ -97,7 +95,7 @@ class TokenOpener:
             self.login(first)
         return self.clock.monotonic() + seconds
 
-    def _run_with_retry(self, replica: Replica, deadline: float, work: Work[T]) -> T:
+    def _run_with_retry[T](self, replica: Replica, deadline: float, work: Work[T]) -> T:
         """Log in and run the work; do both once more if the return value says that the session was lost."""
         login = self.login(replica)
         try:

@@ -177,7 +177,7 @@ def _file_contents(name: str) -> list[str] | None:
         if not path.is_file() or not 0 < path.stat().st_size <= _LARGEST_KEY_FILE:
             return None
         return list(dict.fromkeys(part.content for part in file_parts(path.read_bytes())))
-    except (OSError, RuntimeError, ValueError, HsmctlError):  # the command names the cause
+    except OSError, RuntimeError, ValueError, HsmctlError:  # the command names the cause
         return None
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from textual.geometry import Size
 from textual.worker import Worker
@@ -31,7 +31,6 @@ from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 if TYPE_CHECKING:
     from hsmctl.screens.frame.data_screen import DataScreen
 
-Data = TypeVar("Data")
 _WIDTH_BEFORE_LAYOUT = 64
 """The width of an error that arrives before its table has a size."""
 _PROGRESS_INTERVAL = 0.5
@@ -50,7 +49,7 @@ def missing_host_fix(screen: DataScreen) -> Fix:
     return Fix(command=Command("client add", cluster=cluster.cluster_id), title="Add a client host")
 
 
-class OwnData(Generic[Data]):
+class OwnData[Data]:
     """The last result of a screen's read, with its time and error."""
 
     def __init__(

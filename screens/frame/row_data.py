@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Hashable
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
@@ -17,10 +17,8 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 if TYPE_CHECKING:
     from hsmctl.screens.frame.data_screen import DataScreen
 
-Data = TypeVar("Data")
 
-
-class RowData(Generic[Data]):
+class RowData[Data]:
     """The last result or error for each row, by the row's identity; it stays until the next one arrives.
 
     `outcomes` has an `Ok` with the data or a `Failed` with the error. `awaited` has the rows that are being read.

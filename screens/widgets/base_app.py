@@ -8,7 +8,7 @@ parts of Textual's `App`.
 from __future__ import annotations
 
 from signal import SIGHUP
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from textual._context import active_message_pump
 from textual.app import App, ScreenStackError
@@ -30,10 +30,8 @@ from hsmctl.screens.widgets.theme import DARK, THEMES, mixed_colours
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-Result = TypeVar("Result")
 
-
-class BaseApp(App[Result]):
+class BaseApp[Result](App[Result]):
     """A Textual app with hsmctl's themes, input ordering and error handling."""
 
     TITLE = "hsmctl"

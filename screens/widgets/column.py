@@ -8,14 +8,12 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from textwrap import wrap
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from rich.cells import cell_len, set_cell_size
 
 from hsmctl.base.text_format import printable, shorten
 from hsmctl.screens.widgets.glyph import FILLED, Span, Spans, TextRole
-
-Item = TypeVar("Item")
 
 _ID = r" *[a-z]+-[0-9a-z]{8,17}"
 """Matches an AWS resource id. Such an id is shortened so that its distinctive end stays."""
@@ -30,7 +28,7 @@ _OPTION_SPACE = "\uffff"
 """Stands for the space between an option and its value while a text is wrapped."""
 
 
-class TableColumn(NamedTuple, Generic[Item]):
+class TableColumn[Item](NamedTuple):
     """One column: its heading, its width, and how it shows an item."""
 
     heading: tuple[str, ...]
@@ -223,7 +221,7 @@ _TIGHT_GAP = 1
 """Spaces between columns, with much and with little room."""
 
 
-class ColumnLayout(NamedTuple, Generic[Item]):
+class ColumnLayout[Item](NamedTuple):
     """The columns shown, their widths, and the space between them."""
 
     columns: tuple[tuple[TableColumn[Item], int], ...] = ()
@@ -239,7 +237,7 @@ class ColumnLayout(NamedTuple, Generic[Item]):
         return None
 
 
-def lay_out(columns: Sequence[TableColumn[Item]], items: Sequence[Item], width: int) -> ColumnLayout[Item]:
+def lay_out[Item](columns: Sequence[TableColumn[Item]], items: Sequence[Item], width: int) -> ColumnLayout[Item]:
     """Lay out the columns in a line of this width. The first character is reserved for marks."""
     room = width - 1
     min_widths = [column.width for column in columns]

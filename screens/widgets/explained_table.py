@@ -7,7 +7,6 @@ rows, because the explanation pushes the later rows down. `self._shown` is the b
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
-from typing import TypeVar
 
 from textual.geometry import Size
 from textual.strip import Strip
@@ -16,10 +15,8 @@ from hsmctl.screens.widgets.column import fit_spans
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.table import Table
 
-Item = TypeVar("Item")
 
-
-class ExplainedTable(Table[Item]):
+class ExplainedTable[Item](Table[Item]):
     """A `Table` whose `explain` callback takes the selected item and a width, and returns the lines below it."""
 
     def __init__(

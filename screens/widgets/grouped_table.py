@@ -8,7 +8,6 @@ lines to rows.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TypeVar
 
 from textual.strip import Strip
 
@@ -16,10 +15,8 @@ from hsmctl.screens.widgets.column import fit_spans
 from hsmctl.screens.widgets.glyph import TextRole
 from hsmctl.screens.widgets.table import Table
 
-Item = TypeVar("Item")
 
-
-class GroupedTable(Table[Item]):
+class GroupedTable[Item](Table[Item]):
     """A `Table` with group titles, which the cursor skips."""
 
     _lines: Sequence[int | str] = ()

@@ -15,7 +15,6 @@ one step.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
-from typing import TypeVar
 
 from textual import events
 from textual.strip import Strip
@@ -24,10 +23,8 @@ from hsmctl.screens.widgets.column import TableColumn, fit_spans
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.table import Table
 
-Step = TypeVar("Step", bound=Hashable)
 
-
-class StepList(Table[Step]):
+class StepList[Step: Hashable](Table[Step]):
     """A table without a heading. `lines` returns a step's three lines; `columns` serve only filters and saving."""
 
     def __init__(self, columns: Sequence[TableColumn[Step]], lines: Callable[[Step], Sequence[Spans]]) -> None:

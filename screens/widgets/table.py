@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from itertools import chain, repeat
 from time import monotonic
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
 from textual import events
 from textual.binding import Binding, BindingType
@@ -37,7 +37,6 @@ from hsmctl.screens.widgets.span_painter import SpanPainter
 if TYPE_CHECKING:
     from hsmctl.base.row_filter import Filter, FilterTerm
 
-Item = TypeVar("Item")
 
 _NUMBER = r"(\d[\d,]*)"
 
@@ -72,7 +71,7 @@ def next_order(order: SortOrder | None, name: str) -> SortOrder | None:
 
 
 @dataclass(frozen=True, slots=True)
-class RowProperties(Generic[Item]):
+class RowProperties[Item]:
     """Lets a filter test properties of items that are not columns, such as a key's age."""
 
     names: Collection[str]
@@ -80,7 +79,7 @@ class RowProperties(Generic[Item]):
     """Returns the items that meet the conditions, and a note about items for which that is unknown."""
 
 
-class TableRows(Generic[Item]):
+class TableRows[Item]:
     """The items of a table, and those that are shown."""
 
     def __init__(self, columns: Sequence[TableColumn[Item]]) -> None:
@@ -156,7 +155,9 @@ class TableRows(Generic[Item]):
         return run
 
 
-def sorted_by(items: Sequence[Item], columns: Sequence[TableColumn[Item]], order: SortOrder | None) -> Sequence[Item]:
+def sorted_by[Item](
+    items: Sequence[Item], columns: Sequence[TableColumn[Item]], order: SortOrder | None
+) -> Sequence[Item]:
     """Sort the items; without a matching column, return them unchanged."""
     if order is None:
         return items
@@ -170,7 +171,7 @@ def sorted_by(items: Sequence[Item], columns: Sequence[TableColumn[Item]], order
     return sorted(items, key=key, reverse=order.descending)
 
 
-def filter_texts(items: Sequence[Item], columns: Sequence[TableColumn[Item]]) -> list[str]:
+def filter_texts[Item](items: Sequence[Item], columns: Sequence[TableColumn[Item]]) -> list[str]:
     """Return the text of each item that filters search."""
     from hsmctl.base.row_filter import searchable_text
 
@@ -192,7 +193,7 @@ NEW_SECONDS = 8.0
 """How long a row is shown as new."""
 
 
-class TableView(ScrollView, Generic[Item]):
+class TableView[Item](ScrollView):
     """The heading and the rows of a table."""
 
     COMPONENT_CLASSES: ClassVar[set[str]] = {"table--cursor", "table--head"}
@@ -411,7 +412,7 @@ def _heading_height(columns: Sequence[TableColumn[Any]]) -> int:
     return max((len(column.heading) for column in columns), default=0)
 
 
-class Table(TableView[Item], can_focus=True):
+class Table[Item](TableView[Item], can_focus=True):
     """A table with a cursor that keys and the mouse move.
 
     The item at the cursor is the selected one. If a refresh removes that item, `is_selection_gone` is set and

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from asyncio import Future
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING, ClassVar, TypeVar, cast
+from typing import TYPE_CHECKING, ClassVar, cast
 
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -27,8 +27,6 @@ if TYPE_CHECKING:
 
 _APPEAR_DELAY = 0.2
 """Seconds after which the window becomes visible, so that it does not flash."""
-
-Result = TypeVar("Result")
 
 
 class WaitWindow(ModalScreen[None]):
@@ -73,7 +71,7 @@ class WaitWindow(ModalScreen[None]):
         if self._escaped and not self._escaped.done():
             self._escaped.set_result(None)
 
-    async def wait(self, answer: Awaitable[Result]) -> Result | None:
+    async def wait[Result](self, answer: Awaitable[Result]) -> Result | None:
         """Return the answer, or None if escape was pressed first."""
         timer = self.set_timer(_APPEAR_DELAY, lambda: self.remove_class("-unseen"))
         working = asyncio.ensure_future(answer)
@@ -90,7 +88,7 @@ class WaitWindow(ModalScreen[None]):
             return working.result()
         return None
 
-    async def ask(self, window: ModalScreen[Result]) -> Result | None:
+    async def ask[Result](self, window: ModalScreen[Result]) -> Result | None:
         """Open a window on top, which gets the keys pressed so far, and return its result; None if it is cancelled."""
         if self not in self.app.screen_stack:  # another screen or context was opened meanwhile
             return None

@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from rich.cells import cell_len
 from textual.app import App, ComposeResult
@@ -25,8 +25,6 @@ from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import ROLES, Spans, content
 from hsmctl.screens.widgets.key_queue import key_queue_of
 from hsmctl.screens.widgets.theme import COVER, WINDOW_CSS
-
-Result = TypeVar("Result")
 
 TOO_EARLY = "That key came too early. Read this, then press it again"
 SHORT = [(0, "-short"), (36, "-tall")]
@@ -95,7 +93,7 @@ def button_row(*buttons: Button, keys: Static | None = None) -> HorizontalGroup:
     return HorizontalGroup(*filter(None, (keys,)), *buttons, id="answers")
 
 
-class Window(ModalScreen[Result]):
+class Window[Result](ModalScreen[Result]):
     """A window that closes only itself, and once. Textual's `dismiss` closes whichever screen is on top."""
 
     _postponed: tuple[Result | None] | None = None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from textual.strip import Strip
 
@@ -11,13 +10,11 @@ from hsmctl.screens.widgets.column import fit_spans, wrap_spans
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.table import Table
 
-Item = TypeVar("Item")
-
 _MOST_ROWS = 40
 """A longer list is not wrapped: it fills its panel, and measuring every row would slow it down."""
 
 
-class WrappedTable(Table[Item]):
+class WrappedTable[Item](Table[Item]):
     """A `Table` in which a row takes several lines if its last column `fills` the room and needs more."""
 
     _lines: Sequence[tuple[int, int, Spans]] = ()

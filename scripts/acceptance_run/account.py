@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 import boto3
 import botocore.session
@@ -32,7 +32,6 @@ from hsmctl.base.loopback import is_loopback
 Row = Mapping[str, Any]
 """A cluster, HSM or backup as AWS describes it."""
 AWS_ERRORS = (BotoCoreError, ClientError, ResponseParserError, SignInFailed)
-_Answer = TypeVar("_Answer")
 _STALE_CREDENTIALS = EXPIRED | UNKNOWN_KEY | {EXPIRED_OR_SKEWED}
 _NOT_SENT = (ConnectTimeoutError, EndpointConnectionError, ProxyConnectionError)
 _NO_ANSWER = (BotoConnectionError, HTTPClientError, ResponseParserError)
@@ -256,7 +255,7 @@ class Account:
 
         return self._with_valid_credentials(read)
 
-    def _with_valid_credentials(self, send: Callable[[], _Answer]) -> _Answer:
+    def _with_valid_credentials[Answer](self, send: Callable[[], Answer]) -> Answer:
         try:
             return send()
         except ClientError as error:

@@ -91,7 +91,7 @@ def _has_csr(trial: Trial) -> bool:
 def _parse(pem: str) -> x509.Certificate | None:
     try:
         return x509.load_pem_x509_certificate(pem.encode())
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return None
 
 

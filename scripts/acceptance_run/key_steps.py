@@ -66,7 +66,7 @@ def encrypt(trial: Trial) -> None:
     wrapped = (trial.folder / f"{data_label}.kwp").read_bytes()
     try:
         unwrapped = aes_key_unwrap_with_padding(wrapping_key, wrapped)
-    except (InvalidUnwrap, ValueError):
+    except InvalidUnwrap, ValueError:
         unwrapped = b""
 
     is_right = decrypted == message and unwrapped == data_key

@@ -174,14 +174,9 @@ def test_ctrl_c_is_delayed_during_an_import() -> None:
 
 
 BESIDE_A_THREAD = """
-import atexit, os, sys, threading
+import atexit, sys, threading
 from hsmctl.__main__ import main
 
-class Witness:
-    def __del__(self, write=os.write):
-        write(2, b"torn down")
-
-sys.witness = Witness()
 atexit.register(print, "cleaned up")
 threading.Thread(target=threading.Event().wait, daemon=True).start()
 sys.argv = ["hsmctl", "cluster", "nope"]
@@ -199,11 +194,6 @@ def beside_a_thread(environ: dict[str, str]) -> subprocess.CompletedProcess[str]
 def test_a_running_thread_costs_neither_the_exit_code_nor_the_cleanup(beside_a_thread) -> None:
     assert beside_a_thread.returncode == 2
     assert beside_a_thread.stdout == "cleaned up\n"
-
-
-@pytest.mark.skipif(sys.version_info >= (3, 13), reason="this Python does not have that crash")
-def test_python_is_not_torn_down_under_a_running_thread(beside_a_thread) -> None:
-    assert "torn down" not in beside_a_thread.stderr
 
 
 def test_a_full_disk_beside_a_running_thread_prints_no_traceback(environ: dict[str, str]) -> None:

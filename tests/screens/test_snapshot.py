@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import re
+from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
 from support.screens.stage import NEVER
 from support.world import HSMS, World
+from syrupy.extensions.single_file import SingleFileSnapshotExtension, WriteMode
 from textual.pilot import Pilot
 
 from hsmctl.base.command import Command
@@ -17,7 +19,11 @@ from hsmctl.screens.app import HsmctlApp
 pytestmark = pytest.mark.extended
 
 SIZES = [pytest.param((80, 24), id="80x24"), pytest.param((120, 40), id="120x40")]
-Compare = Callable[..., bool]
+
+
+class SavedPicture(SingleFileSnapshotExtension):
+    file_extension = "svg"
+    _write_mode = WriteMode.TEXT
 
 
 def degraded() -> World:
@@ -45,18 +51,17 @@ def denied() -> World:
     return world
 
 
-def after(*keys: str) -> Callable[[Pilot[None]], Awaitable[None]]:
-    """Wait until all data has arrived, then press keys."""
-
-    async def run(pilot: Pilot[None]) -> None:
-        for key in ("", *keys):
-            if key:
-                await pilot.press(key)
-            await settled(pilot)
-        pilot.app.current_screen.reload()  # its first reading may have been before the check, or after it
+async def picture(world: World, size: tuple[int, int], *keys: str) -> str:
+    """The screen as SVG, after all data has arrived and the keys were pressed. Its random id is left out."""
+    app = HsmctlApp(world.hsmctl(), every=NEVER)
+    async with app.run_test(size=size, notifications=True) as pilot:
         await settled(pilot)
-
-    return run
+        for key in keys:
+            await pilot.press(key)
+            await settled(pilot)
+        app.current_screen.reload()  # its first reading may have been before the check, or after it
+        await settled(pilot)
+        return re.sub(r"\bterminal-\d+-", "terminal-", app.export_screenshot())
 
 
 async def settled(pilot: Pilot[None]) -> None:
@@ -69,11 +74,11 @@ async def settled(pilot: Pilot[None]) -> None:
 
 @pytest.mark.parametrize("size", SIZES)
 @pytest.mark.parametrize("world", [World, empty, denied])
-def test_first_screen(snap_compare: Compare, world: Callable[[], World], size: tuple[int, int]) -> None:
-    assert snap_compare(HsmctlApp(world().hsmctl(), every=NEVER), terminal_size=size, run_before=after())
+async def test_first_screen(snapshot, world: Callable[[], World], size: tuple[int, int]) -> None:
+    assert await picture(world(), size) == snapshot(extension_class=SavedPicture)
 
 
 @pytest.mark.parametrize("key", ["0", "1", "2", "3", "4", "5", "6", "7"])
-def test_tabs(snap_compare: Compare, key: str) -> None:
-    keys = after(key, "home")  # the cursor stays on whichever row arrived first
-    assert snap_compare(HsmctlApp(degraded().hsmctl(), every=NEVER), terminal_size=(120, 40), run_before=keys)
+async def test_tabs(snapshot, key: str) -> None:
+    keys = (key, "home")  # the cursor stays on whichever row arrived first
+    assert await picture(degraded(), (120, 40), *keys) == snapshot(extension_class=SavedPicture)

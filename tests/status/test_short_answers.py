@@ -24,7 +24,7 @@ class Region(World):
         super().__init__()
         self.publishing = {*HSMS, *BILLING_HSMS}
         if second_name:
-            hsms = tuple(map(hsm, BILLING_HSMS, ZONES, ("127.16.1.10", "10.0.2.1", "10.0.3.1")))
+            hsms = tuple(map(hsm, BILLING_HSMS, ZONES, ("127.16.1.10", "10.0.2.1", "10.0.3.1"), strict=False))
             self.plane.held[BILLING] = replace(three_hsms(), cluster_id=BILLING, hsms=hsms, tags={"Name": second_name})
         backup = replace(self.plane.backup_list[0], created=NOW - timedelta(hours=4))
         self.plane.backup_list = tuple(replace(backup, cluster_id=cluster_id) for cluster_id in self.plane.held)

@@ -395,7 +395,7 @@ class HostSetup:
         """
         try:
             state = self._connection.clients.inspect(name)
-        except (Conflict, Denied, Unreachable):  # checks do not need it
+        except Conflict, Denied, Unreachable:  # checks do not need it
             return
         if not state.locked:
             return

@@ -216,7 +216,7 @@ def config_text(path: Path) -> str:
         if path.is_fifo():
             return _read_pipe(path)
         return read_text(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ""
     except OSError as error:
         raise Denied(str(path), error.strerror or str(error), f"ls -l {shell_word(path)}") from error

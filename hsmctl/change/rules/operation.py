@@ -224,7 +224,7 @@ def _add_operation(operations_by_id: dict[str, Operation], operation_id: str, re
     """Add the operation of an `operation-started` record, unless its plan cannot be read."""
     try:
         operation = new_operation(operation_id, plan_from_record(restore_advice(record)["plan"]))
-    except (KeyError, TypeError, ValueError, OverflowError):
+    except KeyError, TypeError, ValueError, OverflowError:
         return
     moment = _record_time(record)
     operations_by_id[operation_id] = replace(

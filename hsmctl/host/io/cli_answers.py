@@ -174,7 +174,7 @@ def _object_at(text: str, index: int) -> tuple[object, int]:
     """Parse the JSON value at this index, and return it and the index after it; None if it is invalid."""
     try:
         return _DECODER.raw_decode(text, index)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None, index + 1
 
 

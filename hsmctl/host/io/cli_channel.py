@@ -231,7 +231,7 @@ class CliChannel:
         comparison = _SingleRun(lambda: self._single.ask_without_login(line, deadline))
         try:
             answer = self._ask_new_dialog(line, comparison)
-        except (Conflict, Denied):
+        except Conflict, Denied:
             raise
         except HsmctlError as error:
             if find_known_messages(str(error)) or self._clock.monotonic() >= deadline:  # the mode is not the cause

@@ -20,6 +20,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -205,8 +206,6 @@ class CliConsole:
         self._clock = dependencies.clock
         self._stack = stack
         self._reader_lock = threading.Lock()
-        # No cached_property: in Python 3.11 it has one lock for all instances, so hosts would wait for each other.
-        self._known_configuration: ClientConfiguration | None = None
         self._open_reader: CliChannel | None = None
         self.host = entry.name
 
@@ -369,7 +368,7 @@ class CliConsole:
         with self._with_configuration(without_ca_file) as console:
             try:
                 console.ask("cluster hsm-info")
-            except (Interrupted, TimedOut):
+            except Interrupted, TimedOut:
                 raise
             except HsmctlError:
                 return True
@@ -474,13 +473,8 @@ class CliConsole:
             self._open_reader = self._stack.enter_context(closing(channel))
         return self._open_reader
 
-    @property
+    @cached_property
     def _configuration(self) -> ClientConfiguration:
-        if self._known_configuration is None:
-            self._known_configuration = self._read_configuration()
-        return self._known_configuration
-
-    def _read_configuration(self) -> ClientConfiguration:
         """Read and parse the configuration, and keep the text of the default CA file in `_default_ca`.
 
         If the host's regular file cannot be read, the host may have only Client SDK 3; `check_no_sdk3` then raises an

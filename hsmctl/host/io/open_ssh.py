@@ -42,7 +42,7 @@ def has_control_master(address: SshAddress, config: Path | None, deadline: float
             timeout=max(0.0, deadline - time.monotonic()),
             check=False,
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False
     return check.returncode == 0
 

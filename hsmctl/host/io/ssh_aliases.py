@@ -69,7 +69,7 @@ def _settings(file: Path, depth: int) -> Iterator[tuple[str, list[str]]]:
     """Yield the keyword and values of each Host and HostName line, following Include up to `depth` levels."""
     try:
         text = decode_text(read_bytes(file), str(file), strict=False)
-    except (OSError, UsageError):
+    except OSError, UsageError:
         return
     for keyword, value in _SETTING.findall(text):
         words = [word.strip('"') for word in value.split()]

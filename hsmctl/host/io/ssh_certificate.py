@@ -42,7 +42,7 @@ def parse_certificate(blob: bytes) -> SSHCertificate | None:
         # The authority's key is parsed only when it is asked for.
         if isinstance(identity, SSHCertificate) and authority(identity):
             return identity
-    except (ValueError, UnsupportedAlgorithm, NotImplementedError):
+    except ValueError, UnsupportedAlgorithm, NotImplementedError:
         return None
     return None
 
@@ -76,7 +76,7 @@ def host_problem(certificate: SSHCertificate, blob: bytes, name: str) -> str:
     """Return why a certificate does not prove that a host has this name; empty if it does."""
     try:
         certificate.verify_cert_signature()
-    except (InvalidSignature, UnsupportedAlgorithm, ValueError):
+    except InvalidSignature, UnsupportedAlgorithm, ValueError:
         return "has a wrong signature"
     if _signed_with_sha1(certificate, blob):
         return "is signed with SHA-1"

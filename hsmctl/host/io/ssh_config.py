@@ -76,7 +76,7 @@ def expand_path(value: str, values: Mapping[str, str]) -> str:
         raise UsageError(value, f"the variable {error.args[0]} is not set", HINT) from None
     try:
         return expand_tokens(str(expand_home(with_variables)), values)
-    except (RuntimeError, ValueError):
+    except RuntimeError, ValueError:
         raise UsageError(value, "it names the home folder of an unknown user", HINT) from None
 
 

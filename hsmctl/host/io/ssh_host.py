@@ -174,7 +174,7 @@ class SshStream:
             return self._channel.recv(_CHUNK)
         except TimeoutError:
             return None
-        except (paramiko.SSHException, OSError):
+        except paramiko.SSHException, OSError:
             return b""
 
     def close(self) -> None:

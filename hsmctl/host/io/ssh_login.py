@@ -88,7 +88,7 @@ class UserAgent(AgentSSH):
         try:
             connection.connect(path)
             self._connect(connection)  # type: ignore[attr-defined] # private, so not in the stubs
-        except (OSError, paramiko.SSHException):  # a missing agent is not an error, as for OpenSSH
+        except OSError, paramiko.SSHException:  # a missing agent is not an error, as for OpenSSH
             connection.close()
 
     def held_keys(self) -> list[HeldKey]:
@@ -320,6 +320,6 @@ def _public_blob(file: Path) -> bytes:
         words = file.read_text(errors="replace").split(maxsplit=2)
         if words[0].startswith(("ssh-", "ecdsa-", "sk-")):
             return base64.b64decode(words[1], validate=True)
-    except (OSError, IndexError, binascii.Error):
+    except OSError, IndexError, binascii.Error:
         return b""
     return b""

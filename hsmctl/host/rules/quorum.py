@@ -126,7 +126,7 @@ def token_digest(text: str) -> bytes:
     """
     try:
         digest = base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         digest = b""
     if len(digest) != 32:
         raise UsageError(

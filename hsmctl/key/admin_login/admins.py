@@ -53,7 +53,7 @@ class Admins(Service):
         *,
         password: Secret | None = None,
         approvals_if_unknown: int = 0,
-    ) -> Generator[str, None, None]:
+    ) -> Generator[str]:
         """Log in as the admin of `step`, collect approvals and call `act`; yield progress messages.
 
         Raises Denied if the login is refused, or approvals are needed and no bundle file is given.

@@ -8,8 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Grade

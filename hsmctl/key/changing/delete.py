@@ -9,8 +9,7 @@ import logging
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.base.command import SAME_CLUSTER, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, after_change

@@ -19,8 +19,7 @@ import secrets
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.agent.curves import X25519
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command

@@ -8,17 +8,15 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from typing import Concatenate, ParamSpec
+from typing import Concatenate
 
 from hsmctl.base.errors import HsmctlError, Partial
 from hsmctl.cli.session import Session
 from hsmctl.key.creating.interruption import follow_creation
 from hsmctl.token.rules.key import Key
 
-P = ParamSpec("P")
 
-
-def creates_key(function: Callable[Concatenate[Session, P], int]) -> Callable[Concatenate[Session, P], int]:
+def creates_key[**P](function: Callable[Concatenate[Session, P], int]) -> Callable[Concatenate[Session, P], int]:
     """Decorate a command so that it says whether its key exists after Ctrl-C or a late error.
 
     An error is late if the request to create the key had already been sent and was not refused; only then is

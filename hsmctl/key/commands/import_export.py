@@ -323,7 +323,7 @@ def _is_exportable(choice: TokenChoice, text: str) -> bool:
         name = choice.key_name(text)
         replicas = choice.single_token(name.uri)
         choice.session.connection.use(KeyExport).export_public(replicas, [name], "pem", seconds=choice.seconds)
-    except (Conflict, UsageError):
+    except Conflict, UsageError:
         return False
     return True
 

@@ -15,9 +15,7 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
-from typing import TYPE_CHECKING, ClassVar
-
-from typing_extensions import override
+from typing import TYPE_CHECKING, ClassVar, override
 
 from hsmctl.base.command import SAME_CLUSTER, Advice, Command, parts_of
 from hsmctl.base.errors import Conflict, NotFound, Partial, UsageError

@@ -16,7 +16,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from itertools import count
-from typing import TypeVar
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import AlreadyExists, Conflict, DeviceError, UsageError
@@ -55,7 +54,6 @@ from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash
 
-T = TypeVar("T")
 _NO_PLAINTEXT = frozenset(
     {
         "CKR_TEMPLATE_INCONSISTENT",
@@ -245,12 +243,12 @@ class KeyImportExport(Service):
                         created.append(certificate)
                     certificates.append(certificate)
             yield certificates
-        except (Conflict, DeviceError):
+        except Conflict, DeviceError:
             for certificate in created:
                 self._retry_if_throttled(token, partial(token.objects.destroy, certificate))
             raise
 
-    def _retry_if_throttled(self, token: Token, write: Callable[[], T]) -> T:
+    def _retry_if_throttled[T](self, token: Token, write: Callable[[], T]) -> T:
         """Write to certificate storage, and once more if CloudHSM may have refused because of its rate limit."""
         try:
             return write()
@@ -278,7 +276,7 @@ class KeyImportExport(Service):
         public_key = self._create_object(replica, token, imported.public, public_template(imported.public, wanted))
         try:
             yield
-        except (Conflict, DeviceError):
+        except Conflict, DeviceError:
             token.objects.destroy(public_key)
             raise
 

@@ -64,7 +64,7 @@ class AllKeyListings(Service):
         read_users = partial(self.use(KeyListings).list, cluster, deadline=deadline, only=())
         try:
             reported = run_within(read_users, "the client host", clock=self.clock, deadline=deadline)
-        except (Conflict, Denied, Unreachable):
+        except Conflict, Denied, Unreachable:
             return None
         if not reported.needs_no_login:
             return None

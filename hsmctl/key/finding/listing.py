@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
-from typing import TypeVar
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, Unreachable
@@ -17,8 +16,6 @@ from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.replica import Inventory, Replica
 from hsmctl.token.token_opener import no_hsm_error, time_share
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -97,7 +94,7 @@ class Keys(Service):
             return self.connection.console.shared(cluster_id)
         return nullcontext()
 
-    def search(self, replicas: Sequence[Replica], work: Callable[[Replica, KeySearch], T], *, seconds: float) -> T:
+    def search[T](self, replicas: Sequence[Replica], work: Callable[[Replica, KeySearch], T], *, seconds: float) -> T:
         """Call `work` with a key search on the first replica that answers, and return its result.
 
         Without a PKCS#11 library, the search uses cloudhsm-cli.

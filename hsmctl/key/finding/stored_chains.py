@@ -72,7 +72,7 @@ class StoredChains:
         try:
             parsed = x509.load_der_x509_certificate(der)
             issuer_name = issuer_of(parsed)
-        except (KeyError, TypeError, ValueError, x509.InvalidVersion):
+        except KeyError, TypeError, ValueError, x509.InvalidVersion:
             return False
         namesakes = (self._parsed[key] for key in self._by_subject.get(issuer_name, ()))
         return not any(is_issued_by(parsed, candidate) for candidate in (parsed, *namesakes))

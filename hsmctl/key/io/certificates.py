@@ -8,7 +8,6 @@ certificate.
 from __future__ import annotations
 
 from datetime import datetime, timedelta
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -25,7 +24,6 @@ from hsmctl.key.io.token_keys import key_on_token, signature_hash
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_data import CertificateFacts, Imported, Sign
 
-E = TypeVar("E", bound=x509.ExtensionType)
 _CLOCK_SKEW = timedelta(minutes=5)
 """A new certificate is backdated by this much, for verifiers whose clocks are behind."""
 
@@ -63,11 +61,13 @@ def key_usage(*, ca: bool, encrypts: bool = False) -> x509.KeyUsage:
     )
 
 
-def extension(signed: x509.Certificate | x509.CertificateSigningRequest, kind: type[E]) -> E | None:
+def extension[E: x509.ExtensionType](
+    signed: x509.Certificate | x509.CertificateSigningRequest, kind: type[E]
+) -> E | None:
     """Return the extension of type `kind`; None if it is missing or the extensions cannot be read."""
     try:
         return signed.extensions.get_extension_for_class(kind).value
-    except (ValueError, x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         return None
 
 
@@ -81,7 +81,7 @@ def certified_key(der: bytes) -> bytes:
     """Return the public key of a certificate as DER; empty if it cannot be read."""
     try:
         public = x509.load_der_x509_certificate(der).public_key()
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion:
         return b""
     return public.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
 

@@ -148,5 +148,5 @@ def _decrypt_pkcs8(der: bytes, password: bytes) -> bytes:
         key = hashlib.pbkdf2_hmac(scheme.kdf_hmac, password, scheme.kdf_salt, scheme.kdf_iterations, scheme.key_length)
         cipher = algorithms.AES(key) if scheme.encryption_cipher == "aes" else TripleDES(key)
         return Cipher(cipher, modes.CBC(scheme.encryption_iv)).decryptor().update(sealed["encrypted_data"].native)
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return b""

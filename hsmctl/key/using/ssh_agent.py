@@ -114,7 +114,7 @@ class SshSigner:
         was_open = self._opened is not None
         try:
             signature = self._sign_and_verify(offered, request.data, digest)
-        except (Unreachable, DeviceError):
+        except Unreachable, DeviceError:
             was_lost = was_open and self._opened is None
             if not was_lost:
                 raise
@@ -131,7 +131,7 @@ class SshSigner:
             return
         try:
             self._open()[1].ping()
-        except (Unreachable, DeviceError):
+        except Unreachable, DeviceError:
             self.close()
 
     def close(self) -> None:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from hsmctl.aws.cluster import Cluster, ClusterState, next_command
 from hsmctl.aws.key_store import KeyStore
@@ -22,7 +21,6 @@ from hsmctl.cluster.rules.creation_checks import ClusterSubnet
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role
 from hsmctl.net.rules.security_group import Permission, SecurityGroup
 
-T = TypeVar("T")
 MOST_STORES = 10
 _PORTS = (2223, 2224, 2225)
 _REGIONS_WITHOUT_STORES = ("ap-southeast-4", "eu-south-2", "cn-")
@@ -208,7 +206,7 @@ def _unknown_requirement(what: str, why: str, fix: str) -> Precondition:
     return replace(_requirement(what, "", why, fix), unknown=True)
 
 
-def _judge_fact(what: str, problem: str, fact: Outcome[T], find_fault: Callable[[T], str], fix: str) -> Precondition:
+def _judge_fact[T](what: str, problem: str, fact: Outcome[T], find_fault: Callable[[T], str], fix: str) -> Precondition:
     """Return a precondition about a fact; it is unknown if the fact could not be read.
 
     Args:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.aws.cluster import BackupState, ClusterState
 from hsmctl.lab.aws.cloudhsm_state import BackupRecord, ClusterRecord, RegionRecord, State
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 
 INVALID = "CloudHsmInvalidRequestException"
 """The error code for a request that CloudHSM refuses as invalid."""
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -139,7 +137,7 @@ def not_found(message: str) -> AwsError:
     return AwsError("CloudHsmResourceNotFoundException", message)
 
 
-def filter_records(
+def filter_records[T](
     request: Members, records: Sequence[T], filters: Mapping[str, Callable[[T], str | None]]
 ) -> list[tuple[str, T]]:
     """Return the id and the record of each record that passes all `Filters` of the request.
@@ -161,7 +159,7 @@ def filter_records(
     ]
 
 
-def paginate(request: Members, items: Sequence[tuple[str, T]], default_size: int) -> tuple[list[T], str | None]:
+def paginate[T](request: Members, items: Sequence[tuple[str, T]], default_size: int) -> tuple[list[T], str | None]:
     """Return the requested page of items, and the `NextToken`: the id of its last item, or None on the last page.
 
     Raises AwsError if the request's token is not valid.

@@ -162,7 +162,7 @@ def _spec_and_public_key(material: bytes) -> tuple[str | None, bytes]:
     """Return the key spec and public key of a PKCS#8 private key; the spec is None if KMS has none."""
     try:
         private = load_private_key_der(material)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None, b""
     if isinstance(private, rsa.RSAPrivateKey):
         return f"RSA_{private.key_size}", public_der(private)

@@ -105,7 +105,7 @@ def _policy_locks_out(policy: str) -> bool:
             statement for statement in as_list(json.loads(policy)["Statement"]) if statement["Effect"] == "Allow"
         ]
         actions = [action.lower() for statement in allow_statements for action in as_list(statement.get("Action", "*"))]
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         return True
     return not any(fnmatch("kms:putkeypolicy", action) for action in actions)
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord
@@ -22,7 +22,6 @@ from hsmctl.lab.aws.protocol import AwsError
 if TYPE_CHECKING:
     from hsmctl.lab.aws.kms_session import ClusterSession
 
-T = TypeVar("T")
 _MAX_STORES = 10
 _SETTINGS = ("CustomKeyStoreName", "CloudHsmClusterId", "TrustAnchorCertificate")
 
@@ -45,7 +44,7 @@ def finish_connecting(state: KmsState) -> None:
                 store.update(ConnectionState="FAILED", ConnectionErrorCode=str(error))
 
 
-def run_in_cluster(state: KmsState, store: Entry, work: Callable[[ClusterSession], T]) -> T:
+def run_in_cluster[T](state: KmsState, store: Entry, work: Callable[[ClusterSession], T]) -> T:
     """Call `work` with a session in the cluster of a connected key store, and return its result.
 
     A lost session is reopened once. If the work still fails, AwsError is raised and, as in AWS, the key store stays

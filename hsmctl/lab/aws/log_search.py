@@ -113,7 +113,7 @@ def _positions_to_search(log: BusyLog, request: Mapping[str, Any]) -> range:
     if token := request.get("nextToken"):
         try:
             return range(*map(int, token.split()))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise AwsError("InvalidParameterException", "The specified nextToken is invalid.") from None
     positions = log.positions(request.get("startTime", 0), request.get("endTime", 2**63))
     if request.get("startFromHead", True):

@@ -105,7 +105,7 @@ def library_settings(installation: Installation, cluster_id: str) -> LibrarySett
     """
     try:
         entries = [item["cluster"] for item in read(installation.configuration("pkcs11"))["clusters"]]
-    except (SetupError, KeyError, TypeError):
+    except SetupError, KeyError, TypeError:
         return LibrarySettings()
     for entry in entries:
         if entry.get("cluster_id") == cluster_id:

@@ -41,7 +41,7 @@ def _login_failure() -> str:
     try:
         with tempfile.TemporaryDirectory() as folder:
             return _try_login(Path(folder))
-    except (OSError, KeyError) as error:  # before Python 3.13, an account without a name is a KeyError
+    except OSError as error:
         return reason(error)
 
 

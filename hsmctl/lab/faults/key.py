@@ -209,7 +209,7 @@ def _read_complete_object(path: Path) -> StoredObject | None:
     """Return the object in a file; None if the file is missing or incomplete."""
     try:
         return parse_complete(path.read_bytes())
-    except (FileNotFoundError, IncompleteObject):
+    except FileNotFoundError, IncompleteObject:
         return None
 
 

@@ -258,7 +258,7 @@ class Keyring:
             if cached is None or cached.changed != modified_ns:
                 try:
                     cached = self._seen[path] = _CachedObject(modified_ns, read_object(token, name))
-                except (FileNotFoundError, IncompleteObject):
+                except FileNotFoundError, IncompleteObject:
                     continue  # removed, or not complete yet
             yield name, cached.stored
 

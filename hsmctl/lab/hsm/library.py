@@ -232,7 +232,7 @@ class EmulatedLibrary:
             return (original if self._bypassed else function)(*arguments) or 0
         except CallFailed as failed:
             return failed.value
-        except (LookupError, OSError, Refused, TypeError, ValueError):
+        except LookupError, OSError, Refused, TypeError, ValueError:
             print_exc()
             return EmulatedCkr.GENERAL_ERROR
 

@@ -314,7 +314,7 @@ class KeyWraps:
             ephemeral_key = oaep_decode(decrypt(RawMechanism(RSA_X_509), data[:size]), _inner_hash(mechanism))
         try:
             return aes_key_unwrap_with_padding(ephemeral_key, data[size:])
-        except (InvalidUnwrap, ValueError):
+        except InvalidUnwrap, ValueError:
             raise CallFailed(EmulatedCkr.WRAPPED_KEY_INVALID) from None
 
     def _extract_value(self, key: int) -> bytes:

@@ -88,5 +88,5 @@ class KeyLimits:
 def _is_pair_key(token: Path, name: str) -> bool:
     try:
         return read_object(token, name).number(CKA_CLASS) in (CKO_PUBLIC_KEY, CKO_PRIVATE_KEY)
-    except (FileNotFoundError, IncompleteObject):
+    except FileNotFoundError, IncompleteObject:
         return False

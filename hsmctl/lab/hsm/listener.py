@@ -168,7 +168,7 @@ class HsmListener:
                 inner = self._inner_for_lab if from_lab else inner_for_clients
                 with closing(nested_tls.accept(connection, self._outer, inner, _HANDSHAKE_SECONDS)) as stream:
                     self._serve(stream, from_lab=from_lab)
-            except (OSError, Malformed, Refused):
+            except OSError, Malformed, Refused:
                 return
 
     def _is_blocked(self, connection: socket.socket) -> bool:

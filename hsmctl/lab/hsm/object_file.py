@@ -106,7 +106,7 @@ def parse(data: bytes) -> StoredObject:
     """Parse an object file."""
     try:
         attributes = _parse_attributes(data)
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         raise IncompleteObject("the file ends early") from None
     if not attributes:
         raise IncompleteObject("the file has no attributes")

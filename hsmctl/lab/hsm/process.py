@@ -59,7 +59,7 @@ class NodeProcess:
         """Whether the process is suspended (SIGSTOP)."""
         try:
             stat = Path(f"/proc/{self.pid}/stat").read_text()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return False
         return stat.rpartition(")")[2].split()[0] == "T"
 

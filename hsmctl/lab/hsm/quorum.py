@@ -188,7 +188,7 @@ def verify_signature(public_key: str, digest: bytes, signature: bytes) -> bool:
         if not isinstance(key, rsa.RSAPublicKey) or len(digest) != hashlib.sha256().digest_size:
             return False
         key.verify(signature, digest, padding.PKCS1v15(), Prehashed(SHA256()))
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

@@ -22,13 +22,11 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from hsmctl.lab.folder import NodeFolder
 from hsmctl.lab.hsm.object_file import IncompleteObject
 from hsmctl.lab.hsm.softhsm import copy_object, remove_object, remove_shared_copies
-
-T = TypeVar("T")
 
 _RETRY_SECONDS = 0.5
 
@@ -149,7 +147,7 @@ class Replicator:
         self._submitted.append(change)
         self.run_in_order(lambda: self._replicate(change, done)).add_done_callback(_log_failure)
 
-    def run_in_order(self, task: Callable[[], T]) -> Future[T]:
+    def run_in_order[T](self, task: Callable[[], T]) -> Future[T]:
         """Run a task in the replication thread, after all changes that were submitted before."""
         return self._worker.submit(task)
 

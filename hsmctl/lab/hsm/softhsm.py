@@ -175,7 +175,7 @@ def has_object(token: Path, name: str, stored: StoredObject) -> bool:
     """Whether a token has an object with this name and the same attributes."""
     try:
         return read_object(token, name).attributes == stored.attributes
-    except (FileNotFoundError, IncompleteObject):
+    except FileNotFoundError, IncompleteObject:
         return False
 
 
@@ -279,6 +279,6 @@ def is_complete(folder: Path, name: str) -> bool:
     """Whether a file is a complete token or object."""
     try:
         read_object(folder, name)
-    except (FileNotFoundError, IncompleteObject):
+    except FileNotFoundError, IncompleteObject:
         return False
     return True

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, TypeVar
 
 import click
 
@@ -34,9 +33,6 @@ from hsmctl.net.explain import Inquiry, load
 from hsmctl.net.links import advice_on_links
 from hsmctl.net.rules.endpoint import Client, parse_client_source
 from hsmctl.net.rules.finding import PairResult
-
-T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., Any])
 
 _INVALID_PORTS = f"an HSM has ports {PORTS[0]} to {PORTS[-1]}: write 2223 or 2223-2225"
 
@@ -136,7 +132,7 @@ class LoadedInquiry:
         advice = advice_on_links(self.inquiry, pairs, self.names, self.doubts)
         return replace(self, warnings=(*self.warnings, *advice.values()))
 
-    def show(self, session: Session, view: View[T], document: T, code: int) -> int:
+    def show[T](self, session: Session, view: View[T], document: T, code: int) -> int:
         """Print the document and return the exit code. For a snapshot file, no account or region is named."""
         if self.region is None:
             return session.show_local(view, document, code=code, warnings=self.warnings)

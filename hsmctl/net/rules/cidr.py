@@ -10,9 +10,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from typing import Generic, NamedTuple, TypeVar
-
-T = TypeVar("T")
+from typing import NamedTuple
 
 ADDRESS_BITS = {4: 32, 6: 128}
 """Bits of an address, by family."""
@@ -97,7 +95,7 @@ class Cidr(NamedTuple):
         return f"{_to_ipaddress(self.family, self.first)}/{self.bits}"
 
 
-class PrefixMap(Generic[T]):
+class PrefixMap[T]:
     """Values stored by prefix and found by address, longest prefix first."""
 
     def __init__(self, items: Iterable[tuple[Cidr, T]]) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.cidr import Cidr
@@ -16,8 +16,6 @@ from hsmctl.net.rules.endpoint import Endpoint, Interface
 from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.json_row import Row
 from hsmctl.net.rules.missing_data import not_read_finding
-
-T = TypeVar("T")
 
 
 class ClientVpnRoute(NamedTuple):
@@ -58,7 +56,7 @@ class ClientVpn:
         """Parse a row of DescribeClientVpnEndpoints, with the endpoint's rows in the snapshot's other sections."""
         endpoint_id = row.need("ClientVpnEndpointId")
 
-        def details(section: str, state: str, parse: Callable[[Row], T]) -> tuple[T, ...] | None:
+        def details[T](section: str, state: str, parse: Callable[[Row], T]) -> tuple[T, ...] | None:
             if not snapshot.row(section).has(endpoint_id):
                 return None
             entries = snapshot.row(section).rows(endpoint_id)

@@ -9,13 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from itertools import repeat
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.net.rules.cidr import Address, Cidr
-
-T = TypeVar("T")
 
 
 class IncompleteRow(UsageError):
@@ -105,13 +103,13 @@ class Row(NamedTuple):
         """Return the IP prefix under `member` of each object in the list under the key."""
         return tuple(row.need_cidr(member) for row in self.rows(key))
 
-    def _get_typed(self, key: str, kind: type[T], type_description: str) -> T | None:
+    def _get_typed[T](self, key: str, kind: type[T], type_description: str) -> T | None:
         member = self.value.get(key)
         if member is None or isinstance(member, kind):
             return member
         raise malformed_snapshot_error(f"{self.place}.{key}", f"it is {type(member).__name__}, not {type_description}")
 
-    def _get_parsed(self, key: str, parse: Callable[[str], T], type_description: str) -> T | None:
+    def _get_parsed[T](self, key: str, parse: Callable[[str], T], type_description: str) -> T | None:
         text = self.text(key)
         if text:
             return _parse(text, parse, type_description, f"{self.place}.{key}")
@@ -167,7 +165,7 @@ def _require_number(value: object, place: str) -> int:
     return value
 
 
-def _parse(text: str, parse: Callable[[str], T], type_description: str, place: str) -> T:
+def _parse[T](text: str, parse: Callable[[str], T], type_description: str, place: str) -> T:
     try:
         return parse(text)
     except ValueError:

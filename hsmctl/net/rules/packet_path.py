@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from hsmctl.net.rules.acl import Crossing, PortRange, check_crossing
 from hsmctl.net.rules.endpoint import Endpoint, Interface, Subnet
@@ -25,8 +25,6 @@ from hsmctl.net.rules.route import Route
 from hsmctl.net.rules.security_group import GroupReferences, Opening, check_passage
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_gateway import VpcAttachment
-
-T = TypeVar("T")
 
 
 class PacketFlow(NamedTuple):
@@ -113,7 +111,7 @@ class PacketPath:
         """The original sender, before any NAT gateway replaced its address."""
         return next(iter(self.earlier_senders), self.flow.source)
 
-    def choose(self, alternatives: Sequence[T]) -> T:
+    def choose[T](self, alternatives: Sequence[T]) -> T:
         """Return the alternative that `flow.way` selects.
 
         Their number is recorded in `self.ways`, so that the caller can follow the others too.

@@ -14,7 +14,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.acl import Acl
@@ -38,8 +37,6 @@ from hsmctl.net.rules.transit_gateway import (
     read_table,
 )
 from hsmctl.net.rules.vpn import Vpn
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -352,20 +349,20 @@ class _SectionReader:
         self._row = row
         self.incomplete: dict[str, list[Row]] = {}
 
-    def values(self, section: str, read: Callable[[Row], T]) -> tuple[T, ...] | None:
+    def values[T](self, section: str, read: Callable[[Row], T]) -> tuple[T, ...] | None:
         """Return the parsed rows of a section, or None if it was not read."""
         if self._row.has(section):
             return tuple(parsed for _, parsed in self._complete_rows(section, read))
         return None
 
-    def by_id(self, section: str, read: Callable[[Row], T]) -> dict[str, T] | None:
+    def by_id[T](self, section: str, read: Callable[[Row], T]) -> dict[str, T] | None:
         """Return the parsed rows by id, or None if the section was not read. Of duplicates the last counts."""
         key = _ID_KEYS[section]
         if self._row.has(section):
             return {row.text(key): parsed for row, parsed in self._complete_rows(section, read)}
         return None
 
-    def _complete_rows(self, section: str, read: Callable[[Row], T]) -> Iterator[tuple[Row, T]]:
+    def _complete_rows[T](self, section: str, read: Callable[[Row], T]) -> Iterator[tuple[Row, T]]:
         for row in self._row.rows(section):
             try:
                 yield row, read(row)

@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import FanOut, timeout_outcome
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection
 
-Target = TypeVar("Target")
-Value = TypeVar("Value")
-
 _BATCH_SIZE = 5
 
 
-def read_in_batches(connection: Connection, targets: Sequence[Target], read: Callable[[Target], Value]) -> list[Value]:
+def read_in_batches[Target, Value](
+    connection: Connection, targets: Sequence[Target], read: Callable[[Target], Value]
+) -> list[Value]:
     """Call `read` for each target, and return the results in the order of the targets.
 
     Raises the error of the first target that fails, or that has no answer within the command's time limit.

@@ -62,7 +62,7 @@ def _arn_matches(arn: str, pattern: str) -> bool:
         return True
     parts = arn.split(":", _ARN_PARTS - 1)
     wanted_parts = pattern.split(":", _ARN_PARTS - 1)
-    if not all(map(matches_wildcards, parts, wanted_parts)):
+    if not all(map(matches_wildcards, parts, wanted_parts, strict=False)):
         return False
     if len(wanted_parts) < len(parts) and pattern.endswith("*"):
         raise ValueError(pattern)
@@ -130,7 +130,7 @@ def is_condition_met(condition: IamCondition, context: Context, *, wanted: bool)
         return any(test(value, policy_value) for policy_value in fill_variables(condition.values, context)) != (
             "Not" in name
         )
-    except (KeyError, ValueError, OverflowError):
+    except KeyError, ValueError, OverflowError:
         return None
 
 

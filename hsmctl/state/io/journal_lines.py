@@ -63,7 +63,7 @@ def parse_line(line: bytes, path: Path) -> dict[str, object] | None:
         version = int(str(record["v"]))
         if version <= VERSION and not (datetime.fromisoformat(str(record["at"])).tzinfo and record["kind"]):
             return None
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except ValueError, TypeError, KeyError, RecursionError:
         return None
     if version > VERSION:
         raise Conflict(str(path), f"its format is {version}, this hsmctl reads up to {VERSION}", "update hsmctl")

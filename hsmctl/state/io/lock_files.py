@@ -72,7 +72,7 @@ class FileLocks:
                 pid = int(file.read())
                 os.kill(pid, 0)
                 return pid if _is_locked(file.fileno()) else None  # a killed holder's pid may have been reused
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     def holder_elsewhere(self, name: str) -> str:  # noqa: ARG002 - the interface

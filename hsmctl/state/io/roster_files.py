@@ -42,7 +42,7 @@ class RosterFiles:
         """Return by id what is remembered of a region's clusters, also of deleted ones."""
         try:
             return read_as(dict[str, Roster], json.loads(self._path(region).read_bytes()))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return {}
 
     def add(self, clusters: Sequence[Cluster], now: datetime, *, deleted_in: str = "") -> None:

@@ -12,11 +12,9 @@ import json
 import zlib
 from collections.abc import Callable, Mapping
 from hashlib import sha256
-from typing import Any, TypeVar
+from typing import Any
 
 from hsmctl.change.rules.summary import FORMAT
-
-T = TypeVar("T")
 
 _GZIP = 31
 """The value of zlib's `wbits` that selects the gzip format."""
@@ -30,14 +28,14 @@ def pack_summary(values: Mapping[str, Any]) -> bytes:
     return zlib.compress(_heading(document) + b"\n" + document, wbits=_GZIP)
 
 
-def unpack_summary(content: bytes, restore: Callable[[Mapping[str, Any]], T]) -> T | None:
+def unpack_summary[T](content: bytes, restore: Callable[[Mapping[str, Any]], T]) -> T | None:
     """Return what `restore` makes of a file's values; None if the file is damaged or has another format."""
     try:
         heading, _, document = zlib.decompressobj(_GZIP).decompress(content, _MAX_UNPACKED_BYTES).partition(b"\n")
         if heading != _heading(document):
             return None
         return restore(json.loads(document))
-    except (zlib.error, AttributeError, KeyError, RecursionError, TypeError, ValueError):
+    except zlib.error, AttributeError, KeyError, RecursionError, TypeError, ValueError:
         return None
 
 

@@ -46,13 +46,13 @@ RUNBOOK = click.option(
 )
 _CONTAINER = """\
 # In a checkout of hsmctl: hsmctl metrics container | docker build --tag hsmctl --file - .
-FROM python:3.11-slim AS build
+FROM python:3.15-slim AS build
 COPY pyproject.toml README.md scripts/constraints.txt /source/
 COPY hsmctl /source/hsmctl
 COPY screens /source/screens
 RUN python -m venv /opt/hsmctl && /opt/hsmctl/bin/pip install --constraint /source/constraints.txt /source
 
-FROM python:3.11-slim
+FROM python:3.15-slim
 # For hosts behind Session Manager, also install the AWS CLI and its session-manager-plugin.
 RUN apt-get update && apt-get install --yes --no-install-recommends openssh-client && rm -r /var/lib/apt/lists/*
 COPY --from=build /opt/hsmctl /opt/hsmctl

@@ -13,7 +13,6 @@ from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import TypeVar
 
 from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import Conflict, HsmctlError
@@ -29,8 +28,6 @@ from hsmctl.status.rules.unfinished import UnfinishedWork
 from hsmctl.status.status import RegionReader, RegionStatus
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, ClusterEvidence, EvidenceKind, EvidenceLevel, NextStep
 from hsmctl.sync.rules.evidence.unlisted_owners import owner_names
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -294,7 +291,7 @@ def _unlisted_keys_note(statuses: Sequence[ClusterStatus]) -> str:
     return ". ".join(sentences)
 
 
-def _with_region_commands(region: RegionReader, row: T) -> T:
+def _with_region_commands[T](region: RegionReader, row: T) -> T:
     """Return the row with commands for its own context and region; one answer may cover several."""
     if region.shell_context is None:
         return row

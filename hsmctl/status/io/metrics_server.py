@@ -163,7 +163,7 @@ def _seconds_to_wait(environ: WSGIEnvironment) -> float:
     """Return how long a probe may wait for a first result: most of the scrape timeout that Prometheus sends."""
     try:
         return min(_WAIT_SECONDS, 0.8 * float(environ["HTTP_X_PROMETHEUS_SCRAPE_TIMEOUT_SECONDS"]))
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return _WAIT_SECONDS
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from hsmctl.cluster.rules.audit_log import CHANGES_A_USER, OPCODES
 from hsmctl.status.rules.timeline import EventSource
@@ -43,11 +43,8 @@ class GroupableEvent(Protocol):
         """Why it failed; empty or None if it succeeded."""
 
 
-Event = TypeVar("Event", bound=GroupableEvent)
-
-
 @dataclass(frozen=True, slots=True)
-class EventGroup(Generic[Event]):
+class EventGroup[Event: GroupableEvent]:
     """Consecutive events of one kind by one user on the same HSMs; usually only one event."""
 
     members: tuple[Event, ...]
@@ -64,7 +61,7 @@ class EventGroup(Generic[Event]):
         return OPCODES.get(self.first.what, self.first.what)
 
 
-def group_repeated_events(events: Iterable[Event]) -> Iterator[EventGroup[Event]]:
+def group_repeated_events[Event: GroupableEvent](events: Iterable[Event]) -> Iterator[EventGroup[Event]]:
     """Yield the events in groups, oldest first. Only entries of the HSMs' audit logs are grouped.
 
     Within a run of entries with the same HSMs, importance and result, those of one kind and user make a group even if

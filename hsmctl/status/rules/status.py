@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, fields, replace
 from datetime import timedelta
 from functools import partial
-from typing import TypeVar
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
@@ -66,8 +65,6 @@ from hsmctl.status.rules.starting import allow_time_to_start
 from hsmctl.status.rules.sync_findings import LAST_CHECK, judge_coverage, judge_last_check, judge_open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceKind
 from hsmctl.sync.rules.evidence.cluster_verdict import HsmCounts
-
-T = TypeVar("T")
 
 OLDEST_BACKUP = timedelta(hours=26)
 """Maximum age of the newest backup: CloudHSM makes one at least every 24 hours (user guide, backups)."""
@@ -249,7 +246,7 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
         yield replace(unread_problem(StatusTopic.KEYS, "keys not checked", facts.own_check.error), brief="not checked")
 
 
-def _judge_source(
+def _judge_source[T](
     outcome: Outcome[T] | None, topic: StatusTopic, about: str, judge: Callable[[T], Iterable[Problem]]
 ) -> list[Problem]:
     """Judge what one source has answered; a source that could not be read gives an unknown finding."""

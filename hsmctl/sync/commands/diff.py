@@ -205,7 +205,7 @@ def _compare_cluster_settings(
 
     The second value has warnings about what could not be read.
     """
-    first, second = map(_cluster_id_of_side, names, sides)
+    first, second = map(_cluster_id_of_side, names, sides, strict=False)
     if not (first and second):
         return (), ()
     connection = session.connection

@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from typing import TypeVar
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
@@ -31,8 +30,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, format_
 from hsmctl.sync.rules.evidence.gone_keys import Absence, KeyCheck, OwnedKeys
 from hsmctl.sync.rules.evidence.key_events import handle_of
 from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, KeyIndex
-
-T = TypeVar("T")
 
 _logger = logging.getLogger(__name__)
 _DELETIONS = LogSearch(any_of=(TOMBSTONE, rules.DELETE_USER))
@@ -135,7 +132,7 @@ class GoneKeys(Service):
         hsm_ids.update(self.use(AwsAuditLog).streams(cluster_id, since))
         return self.use(AuditLogs).read(request, sorted(hsm_ids - {cluster_id}))  # that stream is of the certificates
 
-    def _try(self, read: Callable[[], T], deadline: float | None) -> T | None:
+    def _try[T](self, read: Callable[[], T], deadline: float | None) -> T | None:
         try:
             return run_within(read, "CloudWatch Logs", clock=self.clock, deadline=deadline)
         except HsmctlError as error:

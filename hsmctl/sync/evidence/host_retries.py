@@ -42,7 +42,7 @@ class HostRetries(Service):
             of_host = replace(evidence, host=host, connected=0, configured=entry.addresses if entry else None)
             try:
                 return retry_results(replace(of_host, connected=len(console.hsms())), "", open_findings)
-            except (HostDown, ConnectionLost, TimedOut):
+            except HostDown, ConnectionLost, TimedOut:
                 raise
             except (Unreachable, DeviceError) as error:
                 why = f"{host} did not connect to the HSMs ({error.why or error})"

@@ -18,8 +18,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
-
-from typing_extensions import override
+from typing import override
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal, is_refused_as_sent

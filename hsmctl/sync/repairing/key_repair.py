@@ -15,9 +15,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
 from getpass import getuser
-from typing import TYPE_CHECKING
-
-from typing_extensions import override
+from typing import TYPE_CHECKING, override
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.asking import Asking, asking

@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from hsmctl.base.alarm import time_limit_error
 from hsmctl.base.evidence import Failed
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
     from hsmctl.host.io.console_chooser import ConsoleChooser
 
-T = TypeVar("T")
 _CLOSING_SECONDS = 2.0
 """How long `close` waits for a login that is in progress."""
 
@@ -69,7 +68,7 @@ class BackgroundSession:
         """
         self._may_log_in.set()
 
-    def ask(self, question: Callable[[CliSession], T], deadline: float) -> Callable[[], T]:
+    def ask[T](self, question: Callable[[CliSession], T], deadline: float) -> Callable[[], T]:
         """Queue a question, and return a function that waits for its answer.
 
         That function raises the session's error if the session ends first, or a time-out at `deadline`, a monotonic
@@ -89,7 +88,7 @@ class BackgroundSession:
         if is_logging_in:
             wait([self._end], _CLOSING_SECONDS)
 
-    def _wait_for(self, answer: Future[T], deadline: float) -> T:
+    def _wait_for[T](self, answer: Future[T], deadline: float) -> T:
         """Return a question's answer, or raise the reason why none has come by `deadline`.
 
         If the thread has failed, that is its error. `outcomes` yields the error only once, so `_error` keeps it for the

@@ -35,7 +35,7 @@ class SignatureVerifier:
                 digest,
                 _BY_DIGEST_SIZE[len(digest)],
             )
-        except (InvalidSignature, KeyError, ValueError):
+        except InvalidSignature, KeyError, ValueError:
             return False
         return True
 

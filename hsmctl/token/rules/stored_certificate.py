@@ -34,7 +34,7 @@ def certified_values(der: bytes) -> Mapping[str, bytes]:
             return {"modulus": usual_encoding(modulus), "public_exponent": usual_encoding(exponent)}
         if key_type in _CURVE25519 or (key_type == _EC and value.startswith(_UNCOMPRESSED)):
             return {"ec_point": usual_encoding(value)}
-    except (IndexError, StopIteration, ValueError):
+    except IndexError, StopIteration, ValueError:
         pass
     return {}
 
@@ -55,7 +55,7 @@ def is_ca_certificate(certificate: Key) -> bool:
             extension["extn_id"].native == "basic_constraints" and extension["extn_value"].native["ca"]
             for extension in extensions
         )
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return False
 
 

@@ -14,15 +14,12 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import Future
 from contextvars import copy_context
 from functools import partial
-from typing import TypeVar
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.secret_rounds import new_round
 from hsmctl.base.time_limit import seconds_left
 
 THREADS = 32
-
-T = TypeVar("T")
 
 
 class Pool:
@@ -34,7 +31,7 @@ class Pool:
         self._idle = threading.Semaphore(0)
         self._lock = threading.Lock()
 
-    def submit(self, work: Callable[[], T]) -> Future[T]:
+    def submit[T](self, work: Callable[[], T]) -> Future[T]:
         """Queue `work` and return its future.
 
         It runs with a copy of the caller's context variables, which hold the time limit and the progress report.
@@ -56,7 +53,7 @@ class Pool:
 _POOL = Pool(THREADS)
 
 
-async def call(work: Callable[[], T]) -> T:
+async def call[T](work: Callable[[], T]) -> T:
     """Run `work` on a thread and return its result.
 
     Raises:
@@ -70,12 +67,12 @@ async def call(work: Callable[[], T]) -> T:
         raise Unreachable("no answer", f"waited {seconds:.0f} s", "press r to try again") from None
 
 
-def start(work: Callable[[], T]) -> Future[T]:
+def start[T](work: Callable[[], T]) -> Future[T]:
     """Run `work` on a thread. It runs to its end even if nothing waits for it."""
     return _POOL.submit(work)
 
 
-async def wait_for(future: Future[T], seconds: float | None = None) -> T:
+async def wait_for[T](future: Future[T], seconds: float | None = None) -> T:
     """Wait for a result.
 
     Raises:
@@ -87,13 +84,13 @@ async def wait_for(future: Future[T], seconds: float | None = None) -> T:
         return await asyncio.shield(result)
 
 
-def _retrieve_exception(result: asyncio.Future[T]) -> None:
+def _retrieve_exception[T](result: asyncio.Future[T]) -> None:
     """Keep asyncio from printing the traceback of an error that nobody waited for any more."""
     if not result.cancelled():
         result.exception()
 
 
-async def stream(source: Callable[[], Iterator[T]]) -> AsyncIterator[tuple[T, ...]]:
+async def stream[T](source: Callable[[], Iterator[T]]) -> AsyncIterator[tuple[T, ...]]:
     """Yield what a generator produces, in batches as it arrives.
 
     One thread runs the whole generator, which keeps its own time limit.
@@ -107,7 +104,7 @@ async def stream(source: Callable[[], Iterator[T]]) -> AsyncIterator[tuple[T, ..
         yield batch
 
 
-async def stream_calls(work: Callable[[Callable[[T], None]], object]) -> AsyncIterator[tuple[T, ...]]:
+async def stream_calls[T](work: Callable[[Callable[[T], None]], object]) -> AsyncIterator[tuple[T, ...]]:
     """Run `work(emit)` on a thread, and yield the items that it passes to `emit`, in batches.
 
     If the caller stops reading, the next `emit` raises and so ends the work. No time limit is applied here; the work
@@ -147,7 +144,7 @@ class _ReaderGone(Exception):
     """Ends work whose results are no longer read."""
 
 
-def _run_into_future(work: Callable[[], T], future: Future[T]) -> None:
+def _run_into_future[T](work: Callable[[], T], future: Future[T]) -> None:
     """Run `work` and store its result or exception in `future`, unless that was already cancelled."""
     if not future.set_running_or_notify_cancel():
         return

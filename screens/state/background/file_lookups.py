@@ -8,11 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from typing import Any, TypeVar
+from typing import Any
 
 from hsmctl.screens.state.background.background_threads import Pool
-
-T = TypeVar("T")
 
 
 class FileLookups:
@@ -24,7 +22,7 @@ class FileLookups:
         self._pool = Pool(8)
         self._unanswered: dict[str, Future[Any]] = {}
 
-    def ask(self, name: str, look: Callable[[str], T], unknown: T) -> T:
+    def ask[T](self, name: str, look: Callable[[str], T], unknown: T) -> T:
         """Return `look(name)` for the path `name`, or `unknown` if its folder does not answer in time.
 
         While an earlier lookup in that folder or one of its parents still hangs, `unknown` is returned at once.

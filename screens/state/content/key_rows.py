@@ -395,7 +395,7 @@ def key_rows(
     def row_of(group: KeyGroup) -> KeyGroupRow:
         halves = group.key, *group.public
         half_reports = [report_of(half) for half in halves]
-        sync = min(map(sync_of, halves, half_reports), key=lambda half_sync: rank(half_sync.mark))
+        sync = min(map(sync_of, halves, half_reports, strict=True), key=lambda half_sync: rank(half_sync.mark))
         key_violations = [violation for half in halves for violation in violations.get(_key_discriminator(half), ())]
         key_violations.sort(
             key=lambda violation: violation.rule.severity not in (RuleSeverity.CRITICAL, RuleSeverity.HIGH)

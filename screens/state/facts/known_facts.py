@@ -53,7 +53,7 @@ class _Sources(NamedTuple):
     """Large values that are only ever replaced as a whole, so they are compared by identity."""
 
     def matches(self, other: _Sources) -> bool:
-        return self.values == other.values and all(map(is_, self.results, other.results))
+        return self.values == other.values and all(map(is_, self.results, other.results, strict=False))
 
 
 class KnownFacts:

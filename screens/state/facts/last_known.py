@@ -54,7 +54,7 @@ def read_last_known(connection: Connection) -> LastKnown | None:
             for name, verdict, lines in clusters
         ]
         return LastKnown(datetime.fromisoformat(saved_at).astimezone(), known_clusters)
-    except (OSError, ValueError, TypeError, KeyError, RecursionError):
+    except OSError, ValueError, TypeError, KeyError, RecursionError:
         return None
 
 

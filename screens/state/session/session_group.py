@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import NO_FIX, Fix
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
     from hsmctl.status.rules.problem import Problem
 
-T = TypeVar("T")
 ALL = "all"
 """Stands for all regions with CloudHSM."""
 
@@ -267,7 +266,7 @@ def open_sessions(opened: OpenedContexts, publish: Callable[[FleetState], None])
     return SessionGroup(sessions, opened.closed)
 
 
-def _merge_first_wins(mappings: Iterable[Mapping[str, T]]) -> Mapping[str, T]:
+def _merge_first_wins[T](mappings: Iterable[Mapping[str, T]]) -> Mapping[str, T]:
     """Merge mappings; for a repeated key, the first value counts."""
     merged: Mapping[str, T] = {}
     for mapping in mappings:

@@ -66,7 +66,7 @@ class PreferencesFile:
             document = json.loads(self._path.read_bytes())
         except FileNotFoundError:
             return self._saved
-        except (OSError, ValueError, RecursionError):
+        except OSError, ValueError, RecursionError:
             document = None
         version = None
         if isinstance(document, dict):

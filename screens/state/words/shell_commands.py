@@ -5,15 +5,11 @@ The UI may have switched to another context or region than the shell's default, 
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from hsmctl.base.settings import Context
 from hsmctl.cli.suggestions import shell_context_of_ui, with_runnable_commands
 
-T = TypeVar("T")
 
-
-def for_shell(document: T, context: Context, cluster_id: str | None = None) -> T:
+def for_shell[T](document: T, context: Context, cluster_id: str | None = None) -> T:
     """Return a text, or a structure with texts, whose embedded commands name this context.
 
     Args:

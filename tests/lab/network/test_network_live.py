@@ -236,5 +236,5 @@ def is_sshd(pid: int) -> bool:
     """Ask the process, and not its port, which another program may take once it is free."""
     try:
         return b"sshd" in Path(f"/proc/{pid}/cmdline").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False

@@ -80,7 +80,7 @@ def owner(lock: Path) -> int | None:
     try:
         pid, started = lock.read_text().split()
         stat = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return int(pid) if stat[19] == started and stat[0] != "Z" else None
 

@@ -7,8 +7,7 @@ import time
 
 _CALLERS_PREFIXES = ("AWS_", "HSMCTL_", "LC_", "XDG_", "TEXTUAL", "SSH_", "SUDO_", "TMUX")
 _CALLERS_NAMES = ("NO_COLOR", "FORCE_COLOR", "COLORTERM", "COLUMNS", "LINES", "LANGUAGE", "PAGER", "SOFTHSM2_CONF")
-_KEPT = ("HSMCTL_SOFTHSM", "TEXTUAL_SNAPSHOT_TEMPDIR")
-"""Where SoftHSM is, and the folder that the snapshot plugin hands to the processes of a run."""
+_KEPT = ("HSMCTL_SOFTHSM",)
 _VARIABLES = {
     "AWS_EC2_METADATA_DISABLED": "true",
     "LANG": "C.UTF-8",

@@ -11,11 +11,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from hsmctl.token.rules.key import Key, ProofKind
-
-T = TypeVar("T", bound=Hashable)
 
 Holding = tuple[Key, ...]
 """The keys of one replica under one identity; more than one if keys share label and id."""
@@ -50,7 +48,7 @@ def _one_key_each(holdings: Sequence[Holding]) -> bool:
     return all(len(holding) == 1 for holding in holdings)
 
 
-def _most_common(values: Iterable[T]) -> T | None:
+def _most_common[T: Hashable](values: Iterable[T]) -> T | None:
     """Return the most common value; None if there is a tie for first place, or no value."""
     commonest = Counter(values).most_common(2)
     if len(commonest) == 2 and commonest[0][1] == commonest[1][1]:
