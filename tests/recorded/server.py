@@ -74,7 +74,9 @@ def serve() -> list[str]:
         began, before = time.monotonic(), os.times().children_user + os.times().children_system
         pid = os.fork()
         if not pid:
-            become(request, slave, out.fileno(), err.fileno())
+            with out, err:
+                streams = os.dup(out.fileno()), os.dup(err.fileno())  # `become` closes what it is given
+            become(request, slave, *streams)
             return request["words"]
         os.close(slave)
         code = watch(pid, request, master, err)
