@@ -77,8 +77,8 @@ def test_a_failure_of_a_host_waits_for_its_own_test(stored: Player, machine: str
     ids=["connection", "library"],
 )
 def test_a_failed_test_of_a_host_is_shown(stored: Player, machine: str, says: str) -> None:
-    """A day after the recording, the problem counts as unknown."""
-    assert says in failing_status(stored, machine, (ExitCode.NO, ExitCode.UNKNOWN))
+    """A day after the recording, the problem counts as unknown, for which `status` exits with 6."""
+    assert says in failing_status(stored, machine, (ExitCode.NO, ExitCode.PARTIAL))
 
 
 @without_lab
