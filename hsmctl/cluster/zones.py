@@ -86,7 +86,7 @@ class HsmZones(Service):
         return Counter(hsm.hsm_id for _, open_hsms in views for hsm in cluster.active_hsms if hsm not in open_hsms)
 
     def _connected_hsms(self, cluster: Cluster) -> Iterator[tuple[ClientPath, list[Hsm]]]:
-        """Yield each client whose host connects to an HSM, with all to which it does."""
+        """Yield each client whose host connects to an HSM, with all for which its test has not failed."""
         from hsmctl.net.client_connections import ClientConnections  # slow to import
         from hsmctl.net.client_paths import ClientPathReader
 
@@ -94,9 +94,10 @@ class HsmZones(Service):
         hosts = [path.client for path in paths if path.client in self.connection.clients.names()]
         connections = self.use(ClientConnections).paths(replace(cluster, hsms=cluster.active_hsms), hosts)
         for path in paths:
-            open_ids = {hsm_id for hsm_id, way in connections.get(path.client, {}).items() if way.is_open}
-            if open_ids:
-                yield path, [hsm for hsm in cluster.active_hsms if hsm.hsm_id in open_ids]
+            ways = connections.get(path.client, {})
+            if any(way.is_open for way in ways.values()):
+                untested_or_open = {hsm_id for hsm_id, way in ways.items() if not way.is_blocked}
+                yield path, [hsm for hsm in cluster.active_hsms if hsm.hsm_id in untested_or_open]
 
     def check_first_failure(self, error: HsmctlError, before: Cluster, creation: HsmCreation) -> None:
         """Advise another try if AWS has failed in a zone that has an HSM, or had one before parking.

@@ -447,6 +447,14 @@ def test_a_cluster_shrinks_in_a_zone_that_no_host_needs():
         assert site.first_ids[2] in site.cluster.hsms
 
 
+def test_a_connection_test_without_a_result_does_not_choose_the_hsm_that_goes():
+    with site_of(3) as site:
+        site.admit_only(1, 2)
+        site.refusal = ProbeAnswer.FAILED
+        planned = site.run("cluster scale orders --to 2 --dry-run")
+        assert f"delete {site.first_ids[2]}" in planned.out + planned.err
+
+
 def stop_repair_after_its_purchase(site):
     """The host reaches only the faulty HSM, and afterwards also every new one."""
     site.cluster.lose("kek-1", site.first_ids[:1])
