@@ -136,7 +136,11 @@ OTHER_READERS = (
     "hsmctl/key/creating/if_missing.py",
     "hsmctl/kms/existing.py",
     "hsmctl/status/deleted_clusters.py",
+    "hsmctl/posture/commands/report.py",
     "hsmctl/sync/checking/checks.py",
+    "hsmctl/sync/evidence/gone_keys.py",
+    # It reads inputs only of one kind of step, which it picks by its name.
+    "hsmctl/key/changing/open_rotations.py",
     # It reads inputs only with a class that can read any step.
     "hsmctl/sync/listing/running_changes.py",
 )

@@ -607,6 +607,8 @@ def _as_announcement(last_copy: Precondition, guard: RepairGuard) -> Preconditio
     """Word the check of a plan that has listed no keys yet. Its warning says what keeping the HSM means."""
     if all(copy.is_unproven for copy in guard.risks.copies):
         why = f"it must answer, and every crypto user's keys must be listed. {guard.risks.backup}".rstrip(". ")
+        if error := guard.leaving.counts.error:
+            why += f". The counts could not be read: {error}"
         return replace(last_copy, why=why)
     return replace(last_copy, why="for now, " + last_copy.why)
 
