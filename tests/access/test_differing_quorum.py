@@ -1,7 +1,6 @@
 """`quorum set` brings HSMs into agreement that require different numbers of approvals for it."""
 
 from contextlib import contextmanager
-from itertools import permutations
 
 import pytest
 from support.changes import scenes
@@ -85,7 +84,7 @@ def test_any_difference_ends_with_any_value(tmp_path, numbers, value):
     assert set(team.hsms.numbers.values()) == {value}
 
 
-@pytest.mark.parametrize(("old", "new"), permutations((2, 4)))
+@pytest.mark.parametrize(("old", "new"), [(2, 4), (4, 2)])
 def test_the_journal_spares_the_approvers_a_second_signature(tmp_path, old, new):
     team = Team(tmp_path, old, old, old)
     team.hsms.connected = set(HSMS[:2])

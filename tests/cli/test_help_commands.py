@@ -96,7 +96,7 @@ def posture_files() -> Path:
     return folder
 
 
-@pytest.mark.parametrize("example", examples())
+@pytest.mark.parametrize("example", list(examples()))
 def test_every_example_is_a_valid_command_line(example: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     words = shlex.split(example.removeprefix('eval "$(').split(" && ")[0].removesuffix(')"'))
     (tmp_path / "config.toml").write_text("[context.prod]\n")
@@ -116,7 +116,7 @@ def test_every_example_is_a_valid_command_line(example: str, tmp_path: Path, mon
     assert critical or elsewhere or ran.code not in (ExitCode.USAGE, ExitCode.BUG)
 
 
-@pytest.mark.parametrize("example", examples())
+@pytest.mark.parametrize("example", list(examples()))
 def test_an_example_has_no_characters_that_a_shell_would_interpret(example: str) -> None:
     outside_quotes = re.sub(r"'[^']*'|\"[^\"]*\"", "", example.replace(" && ", " ").replace(" < ", " "))
     assert not set(outside_quotes) & set(";*?[]<>()&|$`{}#~!")

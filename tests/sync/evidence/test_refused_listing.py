@@ -68,7 +68,7 @@ def test_a_second_listing_without_the_check_shows_all_keys(world):
     assert "Checked all 5 keys" in out
 
 
-@pytest.mark.parametrize(("message", "name"), zip(MESSAGES, (KEYS[0].reference, "of crypto_user"), strict=True))
+@pytest.mark.parametrize(("message", "name"), list(zip(MESSAGES, (KEYS[0].reference, "of crypto_user"), strict=True)))
 def test_the_refusal_alone_shows_that_a_key_is_missing(world, message, name):
     world.consoles.message = message
     ran = world.run(*CHECK)
