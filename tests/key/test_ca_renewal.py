@@ -210,6 +210,32 @@ def test_a_ca_keeps_the_limits_of_its_request_or_else_of_its_stored_certificate(
     assert not any(limit in extensions_of(root.do("key issue root request.pem --for client")) for limit in kept)
 
 
+ANSWERS = x509.ExtendedKeyUsageOID.OCSP_SIGNING
+MAIL = x509.ExtendedKeyUsageOID.EMAIL_PROTECTION
+
+
+@pytest.mark.parametrize(
+    ("requested", "stored", "granted"),
+    [
+        (purposes(MAIL, ANSWERS), [], [purposes(MAIL)]),
+        (purposes(ANSWERS), [], []),
+        (purposes(ANSWERS), [ONLY_CODE], [ONLY_CODE]),
+    ],
+)
+def test_a_request_cannot_make_a_ca_the_ocsp_responder_of_its_issuer(root, requested, stored, granted):
+    import_certificates(root, "--label issuing", ISSUING.certificate(ROOT, *stored))
+    write_request(ISSUING, requested)
+    issued = root.do("key issue root request.pem --for ca")
+    assert [value for value in extensions_of(issued) if isinstance(value, x509.ExtendedKeyUsage)] == granted
+    assert "asks for OCSPSigning, which hsmctl does not issue" in issued.err
+
+
+def test_a_ca_that_answers_for_its_issuer_already_is_renewed_as_such(root):
+    import_certificates(root, "--label issuing", ISSUING.certificate(ROOT, purposes(MAIL, ANSWERS)))
+    write_request(ISSUING, purposes(MAIL, ANSWERS))
+    assert purposes(MAIL, ANSWERS) in extensions_of(root.do("key issue root request.pem --for ca"))
+
+
 def test_the_purposes_of_the_operator_beat_those_of_a_cas_request(root):
     write_request(ISSUING, ONLY_CODE)
     assert ONLY_CODE not in extensions_of(root.do("key issue root request.pem --for ca --for server"))

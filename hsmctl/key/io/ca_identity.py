@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from hsmctl.base.certificate_signatures import subject_of
 from hsmctl.base.text_format import shell_word
@@ -24,7 +25,7 @@ CaLimits = Mapping[x509.ObjectIdentifier, tuple[x509.ExtensionType, bool]]
 """Extensions by their OID, each with whether it is critical."""
 
 
-def limits_in(source: x509.Certificate | x509.CertificateSigningRequest) -> CaLimits:
+def _limits_in(source: x509.Certificate | x509.CertificateSigningRequest) -> CaLimits:
     """Return the limits of a CA's certificate or request. RFC 5280 makes all but the extended key usage critical."""
     values = filter(None, (extension(source, kind) for kind in _LIMITS))
     return {value.oid: (value, not isinstance(value, x509.ExtendedKeyUsage)) for value in values}
@@ -65,6 +66,22 @@ class CaIdentity:
                 f"what this CA has issued will not verify under the new certificate: {difference}; to continue the "
                 f"stored certificate, give --subject {shell_word(earlier_subject.rfc4514_string())}"
             )
-            return cls(subject=subject, identifier=identifier, limits=limits_in(earlier), warnings=(warning,))
+            return cls(subject=subject, identifier=identifier, limits=_limits_in(earlier), warnings=(warning,))
         # The stored name also has its ASN.1 string types, which some verifiers compare.
-        return cls(subject=earlier_subject, identifier=identifier, limits=limits_in(earlier))
+        return cls(subject=earlier_subject, identifier=identifier, limits=_limits_in(earlier))
+
+    def limits_for(self, request: x509.CertificateSigningRequest) -> CaLimits:
+        """Return the limits of the CA's next certificate: those of its request, or else the present ones.
+
+        OCSPSigning is no limit. It lets the CA answer for all certificates of its *issuer* (RFC 6960, 4.2.2.2), so a
+        request cannot add it.
+        """
+        requested = dict(_limits_in(request))
+        oid = x509.ExtendedKeyUsage.oid
+        present, _ = self.limits.get(oid, (None, False))
+        if not (isinstance(present, x509.ExtendedKeyUsage) and ExtendedKeyUsageOID.OCSP_SIGNING in present):
+            requested.pop(oid, None)
+            listed = extension(request, x509.ExtendedKeyUsage) or ()
+            if purposes := [purpose for purpose in listed if purpose != ExtendedKeyUsageOID.OCSP_SIGNING]:
+                requested[oid] = (x509.ExtendedKeyUsage(purposes), False)
+        return {**self.limits, **requested}

@@ -22,7 +22,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import printable
 from hsmctl.cluster.io.ca_signing import check_issuer_name
 from hsmctl.key.io.alternative_names import alternative_names, name_text
-from hsmctl.key.io.ca_identity import CaIdentity, limits_in
+from hsmctl.key.io.ca_identity import CaIdentity
 from hsmctl.key.io.certificates import certificate_facts, certified_key, extension, key_usage, new_certificate
 from hsmctl.key.io.chains import CertificateChain, is_root
 from hsmctl.key.io.constraints import constraint_violations
@@ -110,7 +110,7 @@ class CheckedRequest:
             ca_signing_key.public_key()
         )
         builder = builder.add_extension(x509.AuthorityKeyIdentifier(issuer_key_id.digest, None, None), critical=False)
-        limits = {**identity.limits, **limits_in(self._request)} if self._order.is_for_ca else {}
+        limits = identity.limits_for(self._request) if self._order.is_for_ca else {}
         ordered = {value.oid: (value, critical) for value, critical in self._extensions()}
         for value, critical in {**limits, **ordered}.values():
             builder = builder.add_extension(value, critical)

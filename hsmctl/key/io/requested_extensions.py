@@ -131,8 +131,8 @@ class RequestComparison:
             yield f"{asked} asks for {' and '.join(dropped)} use, which was left out{advice}"
         elif added := [oid for oid in issued if oid not in requested]:
             yield f"{asked} lacks {names_of(added)}, which the certificate permits{advice}"
-        if without_option:
-            yield _not_issued(f"{asked} asks for {names_of(without_option)}")
+        if left_out := [oid for oid in without_option if oid not in issued]:
+            yield _not_issued(f"{asked} asks for {names_of(left_out)}")
 
     def _key_usage(self, usage: x509.KeyUsage) -> Iterator[str]:
         key = self.request.public_key()
