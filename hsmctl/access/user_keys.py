@@ -14,7 +14,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import HsmUser
+from hsmctl.host.rules.user import ENABLED, HsmUser
 from hsmctl.key.rules.share_checks import key_approvers, needs_user
 from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 
@@ -49,6 +49,11 @@ def add_key_checks(plan: Plan, user: str, listing: ClusterKeyListing, users: Seq
         if scope.complete:
             counts = "CloudWatch counts no unlisted key, but its counts lack the keys of the last minutes."
         warnings += (f"CloudHSM refuses the deletion if {user} owns keys, which is unknown: {unlisted.why}. {counts}",)
+        if any(other.name == user and other.quorum == ENABLED for other in users):
+            warnings += (
+                f"{user} is an approver: a key that was not listed is locked for good if its quorum needs {user}; "
+                f"to have that checked, store the password of {user}",
+            )
     if shared:
         lost = f"{pluralize(len(shared), 'shared key')}: {list_names(_names(shared))}"
         warnings += (f"applications that log in as {user} lose {lost}",)

@@ -240,3 +240,13 @@ def test_the_reason_for_locking_a_key_is_recorded(world, tmp_path):
     assert [(check.waiver, check.waived) for check in started["plan"].checks if check.waived] == [
         ("--allow-break", "obsolete")
     ]
+
+
+@pytest.mark.parametrize(
+    ("registered", "stored", "warns"), [(["payments"], [], True), (["payments"], ["payments"], False), ([], [], False)]
+)
+def test_an_approver_whose_keys_were_not_listed_may_be_needed(world, tmp_path, registered, stored, warns):
+    dual_control(world, registered=registered)
+    ran = run(world, tmp_path, "user delete payments --dry-run", *stored)
+    assert ran.code == ExitCode.OK
+    assert ("locked for good if its quorum needs payments" in ran.out + ran.err) is warns
