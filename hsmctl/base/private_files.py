@@ -16,6 +16,15 @@ from typing import BinaryIO
 _DESCRIPTORS = Path("/proc/self/fd")
 
 
+def is_present(path: Path) -> bool:
+    """Return whether a file exists. Raises OSError if that cannot be told, where `Path.exists` returns False."""
+    try:
+        path.stat()
+    except FileNotFoundError, NotADirectoryError:
+        return False
+    return True
+
+
 def private_folder(path: Path) -> Path:
     """Create the folder and its missing parents with mode 0700, as XDG requires, and return it."""
     if not path.is_dir():

@@ -14,10 +14,12 @@ from hsmctl.base.errors import Denied, HsmctlError, Unreachable, file_errors
 from hsmctl.base.secret import Secret
 from hsmctl.change.storage import Hold
 from hsmctl.password.io.storage import PasswordFile
+from hsmctl.state.io.history_file import SqliteHistory
 from hsmctl.state.io.hold_files import FileHolds
 from hsmctl.state.io.initialization_files import InitializationStore
 from hsmctl.state.io.journal_file import FileJournal
 from hsmctl.state.rules.initialization import Initialization
+from hsmctl.token.io.pin_breaker import FileBreaker
 
 HOLD = Hold(cluster_id=CLUSTER, reason="x", set_at=NOW, set_by="ops")
 
@@ -39,6 +41,24 @@ def test_a_file_in_the_place_of_a_folder_is_explained(use: Callable[[Path], obje
     (tmp_path / "file").write_text("no folder")
     with pytest.raises(HsmctlError, match="cannot be"):
         use(tmp_path / "file")
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda path: PasswordFile(path / "admin").read(),
+        lambda path: PasswordFile(path / "admin").check_replaceable(),
+        lambda path: FileBreaker(path, FakeClock()).refused_logins(),
+        lambda path: FileJournal(path / "journal", FakeClock()).size(),
+        lambda path: SqliteHistory(path / "history").problem_rows(CLUSTER),
+    ],
+    ids=["password", "replacement", "refused logins", "journal", "problems"],
+)
+def test_a_file_that_cannot_be_reached_is_not_taken_for_missing(read: Callable[[Path], object], tmp_path: Path) -> None:
+    folder = tmp_path / "loop"
+    folder.symlink_to(folder)  # unlike a missing permission, this stops root too
+    with pytest.raises(Unreachable, match="symbolic links"):
+        read(folder)
 
 
 def test_missing_permission_is_denied_and_a_full_disk_is_not() -> None:

@@ -20,7 +20,7 @@ from typing import Protocol
 
 from hsmctl.base.errors import Conflict, Denied, UsageError, file_errors
 from hsmctl.base.output_files import NEW_SECRET, check_outputs, write_output
-from hsmctl.base.private_files import write_atomically
+from hsmctl.base.private_files import is_present, write_atomically
 from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind, keyring_password, read_secret
 from hsmctl.change.rules.uses import absolute
 
@@ -150,7 +150,7 @@ class PasswordFile:
     def read(self) -> Secret | None:
         """Return the stored secret; None if the file is missing or empty."""
         with file_errors(self._path, "read"):
-            if not self._path.exists() or self._is_empty():
+            if not is_present(self._path) or self._is_empty():
                 return None
         source = Source(SourceKind.FILE, (str(self._path),))
         password = read_secret(source, _refuse_prompt)
@@ -172,7 +172,7 @@ class PasswordFile:
     def check_replaceable(self) -> tuple[str, ...]:
         """Warn of hard links, which an atomic replacement cannot reach."""
         with file_errors(self._path, "read"):
-            if self._path.exists() and self._path.stat().st_nlink > 1:
+            if is_present(self._path) and self._path.stat().st_nlink > 1:
                 return (f"{self.says} has hard links, which will keep the old password",)
         return ()
 

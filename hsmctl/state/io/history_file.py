@@ -34,7 +34,7 @@ from typing import Protocol
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Unreachable, reason
-from hsmctl.base.private_files import private_folder
+from hsmctl.base.private_files import is_present, private_folder
 from hsmctl.state.rules.earlier_releases import ProblemRow
 from hsmctl.state.rules.memory_file import pack_memory, unpack_memory
 from hsmctl.state.rules.observation import Memory
@@ -172,7 +172,7 @@ class SqliteHistory:
         If the file does not exist or has no content, an empty database in memory stands in for it.
         """
         with self._thread_lock, self._translate_errors():
-            name = self._path if self._path.exists() and self._path.stat().st_size else ":memory:"
+            name = self._path if is_present(self._path) and self._path.stat().st_size else ":memory:"
             with closing(sqlite3.connect(name, timeout=_WAIT_SECONDS, isolation_level=None)) as database:
                 database.execute("BEGIN")
                 _upgrade_format(database, self._path)

@@ -25,7 +25,7 @@ from pathlib import Path
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import file_errors
-from hsmctl.base.private_files import private_folder
+from hsmctl.base.private_files import is_present, private_folder
 from hsmctl.base.stored_commands import store_advice
 from hsmctl.change.rules.summary import JournalSummary
 from hsmctl.state.io.journal_lines import DAMAGE_ACCEPTED, VERSION, line_digest, open_journal, parse_line
@@ -96,7 +96,7 @@ class FileJournal:
     def size(self) -> int:
         """Return the size of the file in bytes; 0 if it does not exist."""
         with file_errors(self.path, "read"):
-            if self.path.exists():
+            if is_present(self.path):
                 return self.path.stat().st_size
             return 0
 

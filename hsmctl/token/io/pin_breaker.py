@@ -27,7 +27,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, LoginBlocked, PinRefused, Unreachable
-from hsmctl.base.private_files import private_folder, set_aside, write_private
+from hsmctl.base.private_files import is_present, private_folder, set_aside, write_private
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import instant
 from hsmctl.base.typed_json import StoredForm, read_member
@@ -118,7 +118,7 @@ class FileBreaker:
         Raises Conflict if a newer hsmctl wrote the file, or if it is damaged.
         """
         with _state_errors(self._path):
-            listed = _parse_refused(self._path.read_bytes(), self._path) if self._path.exists() else ()
+            listed = _parse_refused(self._path.read_bytes(), self._path) if is_present(self._path) else ()
             return tuple(dict.fromkeys((*listed, *map(_parse_marker, self._markers()))))
 
     def reset(self, logins: Sequence[RefusedLogin]) -> None:
