@@ -81,7 +81,8 @@ async def wait_for[T](future: Future[T], seconds: float | None = None) -> T:
     result = asyncio.wrap_future(future)
     result.add_done_callback(_retrieve_exception)
     async with asyncio.timeout(seconds):
-        return await asyncio.shield(result)
+        await asyncio.wait([result])  # unlike `shield`, it logs no error that comes after the time limit
+    return result.result()
 
 
 def _retrieve_exception[T](result: asyncio.Future[T]) -> None:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from itertools import groupby
@@ -20,7 +19,7 @@ from typing import ClassVar
 from textual import on, work
 from textual.app import ComposeResult
 from textual.geometry import Size
-from textual.worker import Worker, WorkerCancelled
+from textual.worker import Worker
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import commands_in
@@ -426,8 +425,8 @@ class NetScreen(ClusterBaseScreen):
             probing: The worker that runs `probe`. Its result is used, because `read` may have dropped the answers.
             checking: The worker that runs the check.
         """
-        with suppress(WorkerCancelled):  # by a newer probe
-            await asyncio.shield(asyncio.gather(probing.wait(), checking.wait()))
+        # A newer probe can cancel either worker. Cancelling this one must cancel neither.
+        await asyncio.shield(asyncio.gather(probing.wait(), checking.wait(), return_exceptions=True))
         passed_paths = {path for path, test in self._past_tests().items() if test.verdict is NetVerdict.REACHABLE}
         if passed_paths & failed_paths(probing.result or {}):
             self.probe()
