@@ -29,6 +29,11 @@ class WorldHosts:
     def connect(self, name, deadline, **_):
         return SimpleNamespace(true=self._world.reach(name), close=lambda: None)
 
+    def shared(self, name, deadline, **_):
+        raise Unreachable(name, "a host in memory runs no programs", "")
+
+    remote = shared
+
     def probe(self, host, target, deadline):
         is_open = self._world.connects(host.true, target.hsm_id)
         return ProbeResult(target=target, answer=ProbeAnswer.OPEN_TLS_SERVER if is_open else ProbeAnswer.TIMED_OUT)
