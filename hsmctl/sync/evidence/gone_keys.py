@@ -68,8 +68,7 @@ class GoneKeys(Service):
         owned = self._without_dismissed(evidence.cluster_id, owned, memory)
 
         until = deadline_for_extras(self.clock, deadline)
-        if owned.absences and (entries := self._try(partial(self._deletions, evidence.cluster_id, owned), until)):
-            owned = rules.after_deletions(owned, entries)
+        owned = self._without_deleted(evidence.cluster_id, owned, until)
         owned, searched, losses = self._search_overdue(evidence.cluster_id, owned, owners, check, until)
         owned = rules.after_search(owned, searched, losses, check)
 
@@ -109,16 +108,22 @@ class GoneKeys(Service):
         overdue = rules.overdue_absences(owned, owners, check)
         return owned, overdue, rules.find_losses(owned, overdue, logs)
 
-    def _deletions(self, cluster_id: str, owned: OwnedKeys) -> list[AuditEntry]:
-        """Fetch only the deletions. One HSM that was there throughout has logged them all; else each one is asked."""
-        hsm_sets = [{*check.hsms} for absence in owned.absences for check in (absence.listed, absence.missed)]
-        hsm_ids = sorted(set.intersection(*hsm_sets))[:1] or sorted(set.union(*hsm_sets))
+    def _without_deleted(self, cluster_id: str, owned: OwnedKeys, deadline: float | None) -> OwnedKeys:
+        """Search one log after another until no key is left, because a deletion may be in only one of them."""
+        checks = (check for absence in owned.absences for check in (absence.missed, absence.listed))
+        for hsm_id in dict.fromkeys(hsm_id for check in checks for hsm_id in check.hsms):
+            entries = self._try(partial(self._deletions, cluster_id, hsm_id, owned), deadline)
+            owned = rules.after_deletions(owned, entries or ())
+            if entries is None or not owned.absences:
+                break
+        return owned
+
+    def _deletions(self, cluster_id: str, hsm_id: str, owned: OwnedKeys) -> Sequence[AuditEntry]:
+        """Fetch only the deletions of one HSM, from the time in which the keys have gone."""
         since = min(absence.since for absence in owned.absences)
         until = max(absence.until for absence in owned.absences)
         most = rules.count_keys(owned.absences) + _MOST_OTHER_DELETIONS
-        aws = self.use(AwsAuditLog)
-        pages = (aws.entries(cluster_id, hsm_id, since, until, search=_DELETIONS, most=most) for hsm_id in hsm_ids)
-        return [entry for page in pages for entry in page.entries]
+        return self.use(AwsAuditLog).entries(cluster_id, hsm_id, since, until, search=_DELETIONS, most=most).entries
 
     def _logs(self, cluster_id: str, absences: Sequence[Absence]) -> dict[str, HsmLog]:
         """Read the logs of all HSMs that the cluster has had since these keys were listed."""

@@ -232,7 +232,13 @@ def test_a_deletion_in_any_log_explains_it(world, hsm_ids):
     *early, last = world.checks(4)
     assert [ran.code for ran in (*early, last)] == [0] * 4
     assert "gone" not in last.out
-    assert (GONE in early[0].out) == (hsm_ids != HSMS)
+    assert (GONE in early[0].out) == {*hsm_ids}.isdisjoint(HSMS)
+
+
+def test_no_further_log_is_searched_once_a_deletion_is_found(world):
+    world.delete()
+    world.check()
+    assert world.audit.reads == 1
 
 
 def test_the_deletion_of_another_key_with_its_handle_does_not(world):
