@@ -76,6 +76,7 @@ from hsmctl.status.rules.problem import Problem, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.listing.key_scope import KeyScope
@@ -316,12 +317,16 @@ class PostureChecks(Service):
         """Read the users, quorum values and trust anchors through a client host.
 
         With `with_keys`, a full sync check follows, which lists the keys too. It is left out if nobody could list them:
-        the first reading did not log in (`as_user` is empty), and there is no second crypto user to try.
+        the first reading did not log in (`as_user` is empty), and there is no second crypto user to try. If the
+        settings accept counts for the only one, that check follows too, and compares them.
         """
         checks = self.use(EvidenceChecks)
         report = checks.check_policies(cluster)
-        crypto_users = [user for user in report.evidence.users or () if user.may_own_keys]
-        if with_keys and (report.evidence.as_user or len(crypto_users) > 1):
+        evidence = report.evidence
+        owners = {user.name.lower() for user in evidence.users or () if user.may_own_keys}
+        accepted_users = self.use(KeyListings).empty_listing(cluster.cluster_id).accepted_users
+        are_only_counted = evidence.users is not None and not evidence.failed_logins and owners <= {*accepted_users}
+        if with_keys and (evidence.as_user or len(owners) > 1 or are_only_counted):
             return checks.check(cluster, frozenset({EvidenceLevel.CONTROL, EvidenceLevel.HOST, EvidenceLevel.LOGIN}))
         return report
 

@@ -233,6 +233,15 @@ def test_rules_about_keys_that_the_operator_has_left_out_are_not_checked(has_own
     assert "1 key not seen" in report.read_text()
 
 
+@pytest.mark.parametrize("has_other_team", [True, False])
+def test_the_audit_of_synchronization_passes_without_a_login_if_the_sync_check_does(has_other_team, tmp_path) -> None:
+    world = BlindWorld(Shape(has_keys=False, has_other_team=has_other_team, has_own_user=False), tmp_path)
+    assert world.run("config", "set", "count_only_users", "payments").code == ExitCode.OK
+    assert world.check("sync check").code == ExitCode.OK
+    audit = world.check("posture check", "--rule", "AV-03")
+    assert audit.code == ExitCode.OK, audit.out
+
+
 def test_a_lint_of_one_user_passes_only_if_that_user_has_keys(tmp_path: Path) -> None:
     options = ("--crypto-user", "crypto_user")
     assert blind_world("a user without keys", tmp_path).check("key lint", *options).code == ExitCode.PARTIAL
