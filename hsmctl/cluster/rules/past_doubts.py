@@ -71,8 +71,7 @@ def past_doubt(samples: Samples, hsm_id: str, other_ids: Collection[str], is_cop
     stand_ins = _counts_before(others, counts_by_minute(samples, sorted(samples.keys() - {hsm_id, *other_ids})))
     compared = [*others.values(), *stand_ins.values()]
     periods = [*_still_periods(own, compared), *_own_absences(hsm_id, own, compared)]
-    for group in (others, stand_ins):  # the pause between an HSM's counts and its successor's is no absence
-        periods += _absences_of_others(own, group)
+    periods += _absences_of_others(own, {**others, **stand_ins})
     periods.sort(key=lambda period: (period.end, not period.away_ids))
     rises = []
     for period, later in zip(periods, [*periods[1:], None], strict=False):
@@ -152,9 +151,14 @@ def _own_absences(hsm_id: str, own: CountsByMinute, others: Sequence[CountsByMin
 
 
 def _absences_of_others(own: CountsByMinute, others: Mapping[str, CountsByMinute]) -> Iterator[_Period]:
-    """Yield each time in which all the others were away while the HSM's keys changed, with their count from before."""
+    """Yield each time in which all the others were away while the HSM's keys changed, with their count from before.
+
+    One of them must have come back. If all have left and new ones have joined, the HSM was merely alone.
+    """
+    spans = [(min(counts), max(counts)) for counts in others.values() if counts]
     for left, back in _silences(sorted({minute for counts in others.values() for minute in counts})):
-        if (count := _changed_to(own, left, back)) is not None:
+        has_returned = any(first <= left and back <= last for first, last in spans)
+        if has_returned and (count := _changed_to(own, left, back)) is not None:
             before = {other_id: counts[left] for other_id, counts in others.items() if left in counts}
             yield _Period(start=left, end=back, own=count, other=_nearest(before.values(), count), away_ids=(*before,))
 
