@@ -299,6 +299,31 @@ def test_once_the_kept_hsm_is_back_the_steps_lead_to_the_old_size(shape):
         assert (site.faulty in site.cluster.hsms) is not site.shape.lists_all_keys
 
 
+def test_an_hsm_that_has_replaced_the_bought_one_is_as_needless():
+    with site_of(SHAPES["1 HSM"]) as site:
+        site.cluster.create_key(site.faulty, USERS[0])  # after the last backup, so the bought HSM lacks it
+        site.wait(HOUR)
+        site.cluster.set_dead(site.faulty, is_dead=True)
+        site.wait(10 * MINUTE)
+        assert repair(site).code == ExitCode.PARTIAL
+        site.cluster.set_dead(site.faulty, is_dead=False)
+        site.cluster.backed_up_hsm = site.cluster.hsms[site.faulty]
+        site.wait(HOUR)
+        assert "lacks the key kek-5" in follow_status(site)
+        assert (len(site.cluster.hsms), len(site.cluster.copies("kek-5"))) == (1, 1)
+
+
+def test_a_bought_hsm_that_the_operator_has_replaced_is_still_one_too_many(site):
+    repair(site)
+    *_, bought_id = site.cluster.hsms
+    site.cloud.begin_replacement(site.cluster.cluster_id, site.faulty)
+    site.wait(HOUR)
+    assert site.run(f"hsm replace {bought_id} --update-clients {CONFIRM}").code == ExitCode.OK
+    site.wait(HOUR)
+    assert "one HSM too many" in follow_status(site)
+    assert {*site.cluster.hsms} == {site.other, site.cloud.successors[site.faulty]}
+
+
 def test_a_repair_deletes_no_hsm_that_is_back_without_proof():
     with playing("unlisted user", lacks(LACKED), alone_has(SOLE), is_dead) as scene:
         scene.run(f"{scene.repair_line} {CONFIRM}")
@@ -318,6 +343,23 @@ def give_mfa(site):
         site.cluster.alter(USERS[-1], hsm_id, mfa=True)
     passwords = {user: place for user, place in site.laptop.context.passwords.items() if user != USERS[-1]}
     site.settings.update(crypto_users=USERS[1:-1], passwords=passwords, count_only_users=USERS[-1:])
+
+
+def test_an_hsm_that_was_alone_between_two_neighbors_is_not_in_doubt():
+    with site_of(SHAPES["1 HSM"]) as site:
+        give_mfa(site)
+
+        def change(line):
+            ran = site.run(f"{line} --update-clients {CONFIRM}")
+            assert ran.code == ExitCode.OK, ran.err
+            site.wait(HOUR)
+
+        for label in ("kek-1", "kek-2"):
+            change("cluster scale orders --to 2")
+            change(f"hsm remove {list(site.cluster.hsms)[-1]} --allow-outage night")
+            site.cluster.delete(label, site.cluster.hsms)
+            site.wait(HOUR)
+        change(f"hsm replace {site.faulty} --allow-outage small")
 
 
 def lose_hosts(site):

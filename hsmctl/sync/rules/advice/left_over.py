@@ -110,7 +110,11 @@ def _successor(purchase: Purchase, situation: Situation) -> Hsm | None:
 
 
 def _bought_hsm(purchase: Purchase, successor: Hsm, situation: Situation) -> Hsm | None:
-    """Return the HSM of a purchase, or its own successor. If the order got no answer, it is the AZ's only new one."""
+    """Return the HSM of a purchase, or what has replaced it. Without an answer, it is the AZ's only new one."""
+    for later in situation.purchases:
+        lines = map(situation.roster.line_of, situation.actions.deleted_ids.intersection(later.leaving))
+        if later.began > purchase.began and any(purchase.hsm_id in line for line in lines):
+            return _bought_hsm(later, successor, situation)
     hsms = [hsm for hsm in existing_hsms(situation.cluster, purchase.zone) if hsm != successor]
     if not purchase.hsm_id:
         return _only_stranger(purchase, [hsm for hsm in hsms if not _came_later(hsm, purchase, situation)], situation)

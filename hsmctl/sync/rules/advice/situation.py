@@ -92,8 +92,13 @@ class Purchase:
     is_for_keys: bool = False
     """Whether it was added while keys differed, or during a hold for that."""
     zone: str = ""
-    enlarges: bool = False
-    """Whether its operation deletes no HSM."""
+    leaving: tuple[str, ...] = ()
+    """The HSMs that its operation was to delete."""
+
+    @property
+    def enlarges(self) -> bool:
+        """Whether its operation deletes no HSM."""
+        return not self.leaving
 
     @property
     def faulty_id(self) -> str:
@@ -144,7 +149,7 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
                     beside=tuple(record.before.get("known_hsms", "").split()),
                     despite_failure=any(check.waived for check in record.step.preconditions),
                     zone=StepHsm.of(record.step.inputs).zone,
-                    enlarges=not hsm_deletions(operation.plan.steps),
+                    leaving=tuple(deletion.hsm for deletion in hsm_deletions(operation.plan.steps)),
                     original=tuple(record.before.get("cluster_hsms", "").split()),
                 )
                 if repaired:
