@@ -193,6 +193,7 @@ def test_a_listing_tells_status_of_material_that_others_have_imported(expiring):
 
 
 def test_a_dismissed_expiry_stays_dismissed_after_a_listing(expiring):
+    assert "instead run hsmctl sync dismiss alias/soon --reason unused" in expiring.run("status", 1).out
     expiring.run("sync dismiss alias/soon --reason unused")
     expiring.run("kms key list", 1)
     assert expiry_problems(expiring) == []

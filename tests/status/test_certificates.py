@@ -353,6 +353,7 @@ def test_status_watches_the_certificate_that_a_server_has_in_its_file(world):
 
 def test_a_dismissed_certificate_stays_dismissed(world):
     store(world, "releases", lasting(5))
+    assert "if nothing uses it, instead run hsmctl sync dismiss" in world.run("status").out
     world.do("sync dismiss releases --reason unused")
     world.do("key cert list")
     assert alarms(world) == {}

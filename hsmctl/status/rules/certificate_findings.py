@@ -250,9 +250,7 @@ def _stored_renewal_advice(listed: ListedCertificate, facts: Facts) -> Fix:
         retire = "if its key is no longer used, " + retirement_steps(certificate, cluster_id)
         return Fix(says=retire + "; otherwise have it renewed, and store the new one", command=store)
     dismiss = dismissal(certificate, cluster_id)
-    return Fix(
-        says="have it renewed, and store the new one; if nothing uses it, run " + dismiss + " instead", command=store
-    )
+    return Fix(says="have it renewed, and store the new one; if nothing uses it, instead run " + dismiss, command=store)
 
 
 def _is_of_a_key(certificate: SeenCertificate) -> bool:

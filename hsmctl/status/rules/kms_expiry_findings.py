@@ -33,5 +33,5 @@ def judge_imported_material(facts: Facts) -> Iterator[Problem]:
 def _renewal_advice(expiry: MaterialExpiry, cluster_id: str) -> Fix:
     listing = Command("kms key list", cluster=None)
     dismiss = Command("sync dismiss", expiry.name, cluster=cluster_id, options={"--reason": "unused"})
-    says = "import it again; if somebody has done that, run " + listing + "; if nothing uses it, run " + dismiss
-    return Fix(says=says + " instead", command=reimport_command(expiry.name, expiry.source, expiry.source_cluster))
+    says = "import it again; if somebody has done that, run " + listing + "; if nothing uses it, instead run " + dismiss
+    return Fix(says=says, command=reimport_command(expiry.name, expiry.source, expiry.source_cluster))
