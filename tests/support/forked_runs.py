@@ -110,10 +110,9 @@ def data(line: str, query: str = "@", codes: Container[int] = (0,), **how):
 def shell(
     line: str, codes: Container[int] = (0,), stdin: str = "", seconds: float = _SECONDS, **variables: str
 ) -> subprocess.CompletedProcess:
-    """Run other programs than hsmctl. `aws` is the pinned one, whichever the machine has."""
+    """Run other programs than hsmctl."""
     options = {"env": os.environ | variables, "input": stdin, "timeout": seconds, "errors": "replace"}
-    script = f'aws() {{ {shlex.quote(sys.executable)} -m awscli "$@"; }}\n{line}'
-    ended = subprocess.run(script, shell=True, capture_output=True, check=False, **options)
+    ended = subprocess.run(line, shell=True, capture_output=True, check=False, **options)
     assert ended.returncode in codes, f"{line}: exit {ended.returncode}\n{ended.stdout}{ended.stderr}"
     return ended
 
