@@ -4,6 +4,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.changes.meanwhile import interrupt
 from support.net.connectivity import scenario
 from support.screens.stage import NEVER, staged
 from support.status.timeline_world import event, logged
@@ -14,7 +15,8 @@ from textual.geometry import Size
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings import ContextKind
 from hsmctl.change.rules.event import ENDED_EARLY
-from hsmctl.change.rules.operation import OperationState, StepRecord, new_operation
+from hsmctl.change.rules.operation import OperationState, StepRecord, new_operation, operations
+from hsmctl.change.rules.outcome import change_title
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.audit_log import OPCODES
 from hsmctl.net.rules.links import Link, LinkKind, LinkState
@@ -143,6 +145,18 @@ def test_an_operation_has_the_time_of_its_last_record(state, error):
 def test_a_repair_that_became_needless_has_replaced_nothing():
     action = operation_event(OperationState.FINISHED, found={ENDED_EARLY: "every HSM has the key now"})
     assert event_title(action) == "Done: Every HSM has the key now"
+
+
+def test_a_repair_that_a_check_has_ended_has_replaced_nothing(tmp_path):
+    world = World()
+    world.folder = tmp_path
+    operation_id = interrupt(world, "hsm add").split()[2]
+    world.journal.append("operation-finished", {"operation": operation_id, "found": {ENDED_EARLY: "hsm-a is kept"}})
+    records = list(world.journal.records())
+    (operation,) = operations(records)
+    assert change_title(operation) == "hsm-a is kept"
+    *_, end = journal_events(records, CLUSTER)
+    assert (end.title, end.says) == ("Done: hsm-a is kept", "finished: hsm-a is kept")
 
 
 @pytest.mark.parametrize(

@@ -20,6 +20,7 @@ from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.base.stored_commands import restore_advice
+from hsmctl.change.rules.event import ENDED_EARLY
 from hsmctl.change.rules.plan import (
     CONFIRMED_BY,
     Effect,
@@ -248,6 +249,7 @@ def _apply_to_operation(operation: Operation, record: Mapping[str, Any]) -> Oper
     if machine != operation.machine and kind != "operation-abandoned":
         return operation  # a late record of a machine from which another one has taken the operation over
     if kind in _FINAL_STATES:
+        operation = _with_early_end(operation, dict(record.get("found", {})))
         return replace(operation, state=_FINAL_STATES[kind], reason=str(record.get("reason", "")))
     if kind in _STEP_UPDATES and 1 <= record["number"] <= len(operation.steps):
         update = _STEP_UPDATES[kind]
@@ -256,6 +258,16 @@ def _apply_to_operation(operation: Operation, record: Mapping[str, Any]) -> Oper
         steps[index] = update(steps[index], restore_advice(record, operation.plan.cluster_id))
         return replace(operation, steps=tuple(steps))
     return operation
+
+
+def _with_early_end(operation: Operation, final_results: Mapping[str, Any]) -> Operation:
+    """If a check has ended the operation early, note what has happened instead at the step that did not run."""
+    if ENDED_EARLY not in final_results or ENDED_EARLY in operation.found or not operation.left:
+        return operation
+    skipped = operation.left[0]
+    steps = list(operation.steps)
+    steps[skipped.number - 1] = replace(skipped, found={ENDED_EARLY: str(final_results[ENDED_EARLY])})
+    return replace(operation, steps=tuple(steps))
 
 
 def _record_time(record: Mapping[str, Any]) -> datetime | None:

@@ -22,7 +22,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.operation import Operation, operations
-from hsmctl.change.rules.outcome import ChangeState, outcome_text
+from hsmctl.change.rules.outcome import ChangeState, change_title, outcome_text
 from hsmctl.change.rules.plan import Effect
 from hsmctl.cluster.rules.audit_log import (
     ALARMING,
@@ -415,7 +415,7 @@ def journal_events(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Ite
             if says := _operation_text(record, operation):
                 event = _convert_record(record, says, cluster_id, operation.caller)
                 if state := _CLOSING_RECORDS.get(record["kind"]):
-                    event = replace(event, title=outcome_text(state, operation.plan.title))
+                    event = replace(event, title=outcome_text(state, change_title(operation)))
                 yield event
         elif record.get("cluster") == cluster_id:
             yield _convert_record(record, _cluster_text(record), cluster_id, "")
@@ -457,7 +457,8 @@ def _operation_text(record: Mapping[str, Any], operation: Operation) -> str:
     """Return the text for a record of an operation; empty for the end of a wait, which is not shown."""
     step = next((journaled.step for journaled in operation.steps if journaled.number == record.get("number")), None)
     if step is None:
-        return _record_text(record, operation.plan.title, "")
+        title = change_title(operation) if record["kind"] in _CLOSING_RECORDS else operation.plan.title
+        return _record_text(record, title, "")
     if step.effect is Effect.WAIT and record["kind"] == "step-done":
         return ""
     return _record_text(record, operation.plan.title, step.says)
