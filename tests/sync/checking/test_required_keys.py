@@ -11,6 +11,8 @@ from support.world import CLUSTER, HSMS, World, lab_context
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings.entries import ClusterEntry
+from hsmctl.sync.rules.checking.required_keys import RequiredUsers, listing_gap
+from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedReason, UnlistedUser
 
 CHECK = ("sync", "check")
 STRICT = (*CHECK, "--require-keys")
@@ -130,3 +132,12 @@ def test_a_listing_that_skipped_a_key_is_repeated_once(world, monkeypatch, secon
     listings = iter([KEYS[1:], second_listing])
     monkeypatch.setattr(MemorySession, "keys", lambda _: (next(listings), len(KEYS)))
     assert world.run(*STRICT).code == code
+
+
+def test_the_next_step_after_a_declined_password_is_about_that_password():
+    unlisted = [
+        UnlistedUser(user=user, reason=UnlistedReason.NO_PASSWORD, why="", fix=f"type the password of {user}")
+        for user in ("billing", "ops")
+    ]
+    gap = listing_gap(KeyScope.of(0, (), unlisted, None), RequiredUsers.of(["ops"], ()))
+    assert (gap.says, gap.steps[0].says) == ("The keys of ops were not listed", "type the password of ops")

@@ -153,13 +153,17 @@ def lacking_users(scope: KeyScope | None, required: RequiredUsers) -> list[Unlis
 
 
 def _gap_steps(scope: KeyScope | None, required: RequiredUsers) -> tuple[NextStep, ...]:
-    """Return the step that lists the keys of the first lacking user, and then the one that accepts counts for all."""
+    """Return the step that lists the keys of one lacking user, and then the one that accepts counts for all.
+
+    A user that the context logs in as comes first, because the finding names only those.
+    """
     users = lacking_users(scope, required)
     if not users:
         return ()
     accept = accept_command([other.user for other in users], required.section)
     accept_step = NextStep(StepAction.REPAIR, "Accept a comparison by count", _LIMIT_OF_COUNTS, accept, due=True)
-    if fix := Fix.from_hint(users[0].fix):
+    first_user = next((other for other in users if other.user in required.named), users[0])
+    if fix := Fix.from_hint(first_user.fix):
         return NextStep(StepAction.REPAIR, "", fix.says, fix.command, due=True), accept_step
     return (accept_step,)
 
