@@ -145,7 +145,7 @@ def test_beside_an_unlisted_user_the_repair_says_whose_keys_it_must_list():
     (problem,) = judged(unlisted("bob"), missing(), hsms=(GOOD, FAULTY, THIRD), hold=None)
     repair, support = (step for step in problem.remedy.steps if step.due)
     assert "--repair" in repair.command
-    assert repair.says.endswith("It must list the keys of bob.")
+    assert repair.says.endswith("The repair must list the keys of bob.")
     assert support.title == "Ask AWS Support"
 
 

@@ -427,7 +427,7 @@ class _MissingKeyAdvice:
         if not situation.listable_owners:
             return *self._at_once(repair), support, release, check
         owners = owner_names(situation.listable_owners)
-        repair = replace(repair, says=f"{repair.says} It must list the keys of {owners}.")
+        repair = replace(repair, says=f"{repair.says} The repair must list the keys of {owners}.")
         return *self._at_once(repair, *self._second_copy()), support, release, check
 
     def _steps_for_gap(self) -> Steps:
