@@ -152,7 +152,7 @@ def _host_fields(context: Context, values: FieldValues) -> tuple[Field, ...]:
         setting="cluster.*.clients",
         label="Client hosts",
         help="They will serve this cluster alone. If none is free, the plan offers one in use.",
-        usual="those that serve no cluster",
+        usual="free ones, or else one in use",
         picks=host_picks(context),
         several=True,
         hidden=len(context.clients) < 2 or first(values, "name") in context.cluster,
@@ -237,7 +237,8 @@ def _create_or_finish_layout(situation: FormSituation) -> Layout:
             replace(form["sink"], hidden=not will_activate),
             backup,
             *(replace(form[field_name], rare=True, hidden=existing is not None) for field_name in creation_field_names),
-            *(replace(form[field_name], hidden=not will_activate) for field_name in ("second_sink", "second_admin")),
+            replace(form["second_sink"], hidden=not will_activate),
+            replace(form["second_admin"], label="Second admin's name", hidden=not will_activate),
             replace(form["skip_identity"], hidden=not will_sign),
             *(form[field_name] for field_name in ("peers", "switch_client", "allow_unreachable")),
         )

@@ -32,7 +32,8 @@ def with_password_choice(form: Form, place: Field, values: FieldValues, *, help_
     choice = replace(choice.as_choice(picks), spellings=place.spellings)  # so that advice names it
     chosen = first(values, choice.name) or _choice_for(first(values, place.name)) or choice.suggested
     is_stored = chosen == _STORE.value
-    place = replace(place, label="Place", usual="", hidden=place.hidden or not is_stored, required=not place.rare)
+    place = replace(place, label="Place", usual="", hidden=place.hidden or not is_stored, required=True)
+    choice = replace(choice, rare=choice.rare and not is_stored)  # it leaves Advanced together with its place
     fields: list[Field] = []
     for field in form.fields:
         fields += (replace(choice, suggested=chosen), place) if field.name == place.name else (field,)

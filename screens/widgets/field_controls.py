@@ -163,11 +163,11 @@ class Choice(RadioSet):
         self.choose(self._options_after_current[-min(2, len(self.options))].value)
 
     def action_toggle_button(self) -> None:
-        """Select the option that the cursor was moved to, or else the next one."""
-        if self._cursor is None:
-            self.action_next_button()
+        """Select the option under the cursor, or the first if the cursor is on none."""
+        if any(option.value == self._under_cursor for option in self.options):
+            self.take()
         else:
-            self.choose(self._cursor)
+            self.action_next_button()
 
     def on_key(self, event: Key) -> None:
         """Select the next option that begins with the typed letter; h and l are left and right if none does."""

@@ -10,7 +10,7 @@ from support.world_faults import FAULTS, SICK, allow_new_hsms, healthy
 from textual.geometry import Size
 
 from hsmctl.app import forms
-from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer, prepare_initial_form
+from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer, Pick, prepare_initial_form
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.command import Command
 from hsmctl.base.errors import NothingTyped
@@ -176,6 +176,32 @@ def test_a_password_is_typed_or_stored(path, name):
         typed = prepare_initial_form(layout, values)
         assert typed[name].hidden
         assert typed.arguments(values)[name] == ("prompt",)
+
+
+async def test_a_second_admin_whose_password_is_to_be_stored_needs_a_place():
+    situation = FormSituation(form=forms.form(("cluster", "up")), connection=World().hsmctl())
+    layout = layout_for(situation)
+    submitted = []
+    async with opened(size=(120, 40)) as stage:
+        window = FormWindow(situation.form, {}, lambda values: submitted.append(values) or FormAnswer(), layout=layout)
+        await stage.app.push_screen(window)
+        await stage.pilot.press(*"orders")
+        window.controls["second_sink how"].choose("store")
+        await stage.sees_line("Second admin", "● Store it in")
+        await stage.pilot.press("ctrl+j")
+        await stage.until(lambda: window.controls["second_sink"].has_focus, "the cursor in the place")
+    assert not submitted
+
+
+@pytest.mark.parametrize("meaning", ["", "makes the choices stand below each other"])
+async def test_space_keeps_the_choice_under_the_cursor(meaning):
+    picks = [Pick(name, name, meaning) for name in ("aes", "rsa", "ec")]
+    window = FormWindow(form_of(Field(name="type", label="Type").as_choice(picks)), {}, lambda _: FormAnswer())
+    async with opened() as stage:
+        await stage.app.push_screen(window)
+        for keys, chosen in ((("space",), "aes"), (("right", "right", "space"), "ec")):
+            await stage.pilot.press(*keys)
+            assert window.controls["type"].value == chosen
 
 
 def test_an_advised_password_can_be_typed():
