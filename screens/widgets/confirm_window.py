@@ -26,6 +26,7 @@ from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import HorizontalGroup, VerticalGroup
+from textual.content import Content
 from textual.events import Key
 from textual.message import Message
 from textual.widget import Widget
@@ -243,6 +244,7 @@ class ConfirmWindow(Window[Plan | None]):
         title = capital(self._wording.with_cluster_name(plan.title))
         self._verb = _verb_of(title) if self._deleted_name else "Apply"
         self._apply = Button(self._apply_label, "error" if self._deleted_name else "primary", id="apply", compact=True)
+        self._next_note = Static(self._next_text)
         if plan.cluster_id and plan.cluster_id not in plan.title and plan.noun != "cluster up":
             title += f" in {self._offer.cluster_name or plan.cluster_id}"
         elif plan.noun == "key" and not plan.cluster_id and plan.subject not in ("", *plan.title.split()):
@@ -264,6 +266,11 @@ class ConfirmWindow(Window[Plan | None]):
     @property
     def _apply_label(self) -> str:
         return "Continue" if self._open_questions else self._verb
+
+    @property
+    def _next_text(self) -> Content:
+        count = len(self._open_questions)
+        return content([((f"Next you type {pluralize(count, 'new password')}." if count else "", TextRole.MUTED),)])
 
     def _field(self, name: str, placeholder: str = "") -> Input:
         return Input(
@@ -483,10 +490,7 @@ class ConfirmWindow(Window[Plan | None]):
             words = ("Type ", TextRole.PLAIN), (self._text_to_type, TextRole.WARN), (" to confirm", TextRole.PLAIN)
             yield HorizontalGroup(Static(content([words])), self._typed, self._verdict, id="confirmation")
         yield from self._passwords.rows()
-        next_step = None
-        if count := len(self._open_questions):
-            next_step = Static(content([((f"Next you type {pluralize(count, 'new password')}.", TextRole.MUTED),)]))
-        yield from (self._status, button_row(cancel, self._apply, keys=next_step))
+        yield from (self._status, button_row(cancel, self._apply, keys=self._next_note))
 
     def _cannot_apply_line(self) -> Spans:
         """Say why the plan cannot be applied."""
@@ -734,6 +738,7 @@ class ConfirmWindow(Window[Plan | None]):
         def go_on(answers: dict[SecretQuestion, Secret] | None) -> None:
             self._new_passwords.update(answers or {})
             self._apply.label = self._apply_label
+            self._next_note.update(self._next_text)
             self._update_key_hints()
             if answers:
                 self._apply_with_passwords()

@@ -46,8 +46,9 @@ class Frame(VerticalScroll, can_focus=False, inherit_bindings=False):
         self.name_keys(keys)
 
     def on_resize(self) -> None:
-        """Put the title where it fits."""
+        """Fit the title and the keys to the new width."""
         self._place_title(self.outer_size.width)
+        self._draw_edge()
 
     def _place_title(self, width: int) -> None:
         whole_title = " · ".join(filter(None, (self._where, self._title)))
@@ -71,7 +72,18 @@ class Frame(VerticalScroll, can_focus=False, inherit_bindings=False):
         scrolls = self.is_mounted and self.show_vertical_scrollbar
         if scrolls and self.scroll_y < max(1, self.max_scroll_y):
             keys.insert(0, "▼ more")
-        self.border_subtitle = " · ".join(keys)
+        width = self.outer_size.width or _USUAL_WIDTH
+        self.border_subtitle = _fit_keys(keys, width - _TITLE_MARGIN)
+
+
+def _fit_keys(keys: Sequence[str], width: int) -> str:
+    """Join keyboard hints without cutting one: move them closer, then leave out those before the last, which closes."""
+    shown = list(keys)
+    if cell_len(roomy := " · ".join(shown)) <= width:
+        return roomy
+    while cell_len("  ".join(shown)) > width and len(shown) > 1:
+        del shown[-2]
+    return "  ".join(shown)
 
 
 def busy_workers(app: App[Any]) -> list[Worker[Any]]:

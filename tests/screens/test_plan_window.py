@@ -109,6 +109,7 @@ async def test_the_box_and_a_wrong_password_cost_nothing_else_that_was_typed() -
         await stage.sees("New password of bob", "Too short")
         await stage.pilot.press("x", "enter", "x", "enter")
         await stage.sees("The password of admin was refused (1 failed login here)")
+        assert "Next you type" not in stage.text
         assert [field.value for field in window.query(Input)] == ["why", HSMS[0][-6:], ""]
         await stage.pilot.press("enter", *"right")
         assert "right" not in stage.text
@@ -117,6 +118,17 @@ async def test_the_box_and_a_wrong_password_cost_nothing_else_that_was_typed() -
     assert tried[-1][NEW] == Secret("x")
     assert len(tried) == 3
     assert results == [without_clients.with_waivers({"--allow-degraded": "why"})]
+
+
+async def test_no_key_in_the_border_of_a_long_waived_plan_is_cut() -> None:
+    unwell = Precondition(what="it is well", holds=False, waiver="--allow-degraded")
+    unlike = [replace(WAIT, action=f"wait-{number}") for number in range(30)]
+    plan = _plan(_delete(HSMS[0]), *unlike, preconditions=(unwell,))
+    actions = PlanActions(accept=None, run_fix=None, check_again=print)
+    async with opened() as stage:
+        await stage.app.push_screen(ConfirmWindow(PlanOffer(plan, None, (NEW,)), actions=actions))
+        await stage.pilot.press("w")
+        await stage.sees_line("▼ more", "enter/^j continue", "^r check again", "pgup pgdn scroll", "esc cancel")
 
 
 async def test_the_fix_of_a_failed_check_has_its_own_plan_and_leads_back(tmp_path: Path) -> None:
