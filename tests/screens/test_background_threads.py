@@ -14,7 +14,7 @@ import pytest
 
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.time_limit import TimeLimit, apply_limit
-from hsmctl.screens.state.background.background_threads import THREADS, call, stream, wait_for
+from hsmctl.screens.state.background.background_threads import THREADS, call, stream, stream_calls, wait_for
 
 pytestmark = pytest.mark.extended
 
@@ -90,7 +90,7 @@ def test_a_call_that_hangs_does_not_keep_the_process() -> None:
     program = """
 import asyncio, threading
 from hsmctl.base.time_limit import TimeLimit, apply_limit
-from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.background.background_threads import stream_calls, call
 async def main():
     try:
         with apply_limit(TimeLimit(overall=0.05)):
@@ -117,3 +117,14 @@ async def test_an_error_that_nobody_waits_for_any_more_prints_nothing(caplog) ->
     del future
     gc.collect()
     assert not caplog.records
+
+
+async def test_work_that_ends_before_anybody_waits_loses_no_item() -> None:
+    """The work often wins that race if it is short, and is given its turn at once."""
+    usual_interval = sys.getswitchinterval()
+    sys.setswitchinterval(1e-6)
+    try:
+        for _ in range(2000):
+            assert [batch async for batch in stream_calls(lambda emit: emit("result"))] == [("result",)]
+    finally:
+        sys.setswitchinterval(usual_interval)

@@ -114,10 +114,16 @@ async def stream_calls[T](work: Callable[[Callable[[T], None]], object]) -> Asyn
     loop = asyncio.get_running_loop()
     items: list[T] = []
     wake_up = asyncio.Event()
+    ended = asyncio.Event()
     stopped = threading.Event()
 
     def add_item(item: T) -> None:
         items.append(item)
+        wake_up.set()
+
+    def end(_: object) -> None:
+        """Runs after every `add_item`. `running.done()` can be true before them, if the work was very short."""
+        ended.set()
         wake_up.set()
 
     def emit(item: T) -> None:
@@ -126,9 +132,9 @@ async def stream_calls[T](work: Callable[[Callable[[T], None]], object]) -> Asyn
         loop.call_soon_threadsafe(add_item, item)
 
     running = asyncio.wrap_future(_POOL.submit(lambda: work(emit)))
-    running.add_done_callback(lambda _: wake_up.set())
+    running.add_done_callback(end)
     try:
-        while not running.done() or items:
+        while not ended.is_set() or items:
             await wake_up.wait()
             wake_up.clear()
             batch = tuple(items)
