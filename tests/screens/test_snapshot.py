@@ -61,7 +61,7 @@ async def picture(world: World, size: tuple[int, int], *keys: str) -> str:
             await settled(pilot)
         app.current_screen.reload()  # its first reading may have been before the check, or after it
         await settled(pilot)
-        return re.sub(r"\bterminal-\d+-", "terminal-", app.export_screenshot())
+        return re.sub(r"\bterminal-\d+-", "terminal-", app.export_screenshot(simplify=True))
 
 
 async def settled(pilot: Pilot[None]) -> None:
