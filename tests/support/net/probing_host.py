@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 from hsmctl.base.errors import Unreachable
+from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
 
 
@@ -25,14 +26,11 @@ class WorldHosts:
 
     def __init__(self, world):
         self._world = world
+        only_this_machine = HostConnections({})  # no other host runs programs
+        self.shared, self.remote = only_this_machine.shared, only_this_machine.remote
 
     def connect(self, name, deadline, **_):
         return SimpleNamespace(true=self._world.reach(name), close=lambda: None)
-
-    def shared(self, name, deadline, **_):
-        raise Unreachable(name, "a host in memory runs no programs", "")
-
-    remote = shared
 
     def probe(self, host, target, deadline):
         is_open = self._world.connects(host.true, target.hsm_id)
