@@ -1,3 +1,3 @@
 """hsmctl, the operator's console for AWS CloudHSM; importing this module loads nothing else."""
 
-__version__ = "0.11.0"
+__version__ = "0.12.0"
