@@ -95,7 +95,7 @@ def play(cell):
             _look(site)  # no check has had a chance to see the fault
         if cell.command in (STATUS, CHECK):
             judge.judge_monitor(ran, fault.is_seen_by_status if cell.command == STATUS else fault.is_seen_by_check)
-        last_status = follower.follow()
+        last_status = follower.follow(follower.last_try)
         waits_for_aws = _KEPT in last_status.out
         if waits_for_aws:
             _replace_failed_hsms(site)
