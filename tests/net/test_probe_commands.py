@@ -290,6 +290,7 @@ def real(folder: Path, server_config: str, *arguments: str) -> Ran:
         ssh_config=folder / "ssh_config",
     )
     world = World()
+    world.prober = None
     world.clock = SystemClock()  # type: ignore[assignment]
     return hsmctl(world, "net", "probe", *arguments, "-o", "json", context=context, folder=folder)
 

@@ -238,6 +238,7 @@ class World:
         self.link_metrics = FakeLinkMetrics()
         self.port_answer = ProbeAnswer.OPEN
         self.prober = WorldHosts(self)
+        """The client hosts; None for a test that has real ones."""
 
     def hsmctl(
         self,
@@ -292,7 +293,8 @@ class World:
             AwsKmsKeys: _KMS_WITHOUT_KEYS.keys,
             AwsStoreNetwork: _KMS_WITHOUT_KEYS.network,
         }
-        connection.hosts = connection.outside[TlsProber] = self.prober
+        if self.prober:
+            connection.hosts = connection.outside[TlsProber] = self.prober
 
 
 def hsmctl(world: World | None = None, context: Context | None = None, folder: Path | None = None) -> Connection:
