@@ -3,19 +3,15 @@
 import locale
 import os
 import signal
-import sys
 import time
-from pathlib import Path
 
 _CALLERS_PREFIXES = ("AWS_", "HSMCTL_", "LC_", "XDG_", "TEXTUAL", "SSH_", "SUDO_", "TMUX")
 _CALLERS_NAMES = ("NO_COLOR", "FORCE_COLOR", "COLORTERM", "COLUMNS", "LINES", "LANGUAGE", "PAGER", "SOFTHSM2_CONF")
 _KEPT = ("HSMCTL_SOFTHSM",)
-_PROGRAMS = Path(__file__).parents[1] / "programs"
 _VARIABLES = {
     "AWS_EC2_METADATA_DISABLED": "true",
     "LANG": "C.UTF-8",
     "TERM": "xterm-256color",
-    "TESTS_PYTHON": sys.executable,
     "TZ": "UTC",
     "MOTO_EC2_LOAD_DEFAULT_AMIS": "false",  # seconds for each emulated EC2, and no test starts an image
 }
@@ -26,7 +22,7 @@ def reset_surroundings() -> None:
     for name in list(os.environ):
         if name not in _KEPT and (name.startswith(_CALLERS_PREFIXES) or name in _CALLERS_NAMES):
             del os.environ[name]
-    os.environ.update(_VARIABLES, PATH=f"{_PROGRAMS}:{os.environ['PATH']}")
+    os.environ.update(_VARIABLES)
     time.tzset()
     locale.setlocale(locale.LC_CTYPE, "C.UTF-8")
     os.umask(0o022)
