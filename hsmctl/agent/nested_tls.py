@@ -11,6 +11,7 @@ import contextlib
 import socket
 import ssl
 import time
+from collections.abc import Iterator
 
 _CHUNK = 64 * 1024
 
@@ -87,8 +88,8 @@ class Stream:
     def _receive(self) -> None:
         """Send pending data, then pass received data to the inner layer."""
         self._send()
-        _set_timeout(self._outer, self.deadline)
-        data = self._outer.recv(_CHUNK)
+        with self._waiting():
+            data = self._outer.recv(_CHUNK)
         if data:
             self._incoming.write(data)
         else:
@@ -98,8 +99,22 @@ class Stream:
         """Pass the inner layer's output to the outer layer."""
         data = self._outgoing.read()
         if data:
-            _set_timeout(self._outer, self.deadline)
-            self._outer.sendall(data)
+            with self._waiting():
+                self._outer.sendall(data)
+
+    @contextlib.contextmanager
+    def _waiting(self) -> Iterator[None]:
+        """Limit a call of the outer layer to the deadline, and keep its failure from other connections.
+
+        Python leaves a socket's error in OpenSSL's queue for this thread, where the next read of any connection finds
+        it. Making a TLS object empties that queue.
+        """
+        _set_timeout(self._outer, self.deadline)
+        try:
+            yield
+        except OSError:
+            self._inner.context.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_side=self._inner.server_side)
+            raise
 
 
 def connect(

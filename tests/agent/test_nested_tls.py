@@ -159,3 +159,21 @@ def test_closing_wakes_a_waiting_thread(serving: Callable[[Serve], Server]) -> N
 
     assert woken.wait(PATIENCE)
     client.close()
+
+
+def write_until_refused(stream: Stream) -> None:
+    while True:
+        stream.write(b"anybody?")
+
+
+def test_a_broken_connection_does_not_break_another_of_the_same_thread(tmp_path: Path) -> None:
+    for name in ("dead", "alive"):
+        (tmp_path / name).mkdir()
+    dead, alive = Server(tmp_path / "dead", lambda _: None), Server(tmp_path / "alive", echo)
+    with contextlib.closing(dead.connect()) as broken, contextlib.closing(alive.connect()) as working:
+        dead.end()
+        with pytest.raises((ConnectionError, ssl.SSLEOFError)):
+            write_until_refused(broken)
+        working.write(b"\0\0\0\2hi")
+        assert working.read_exactly(2) == b"hi"
+    alive.end()
