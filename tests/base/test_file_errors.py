@@ -10,6 +10,7 @@ import pytest
 from support.full_disk import full_disk
 from support.world import CLUSTER, NOW, FakeClock
 
+from hsmctl.app.commands.doctor import _check_configuration
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, file_errors
 from hsmctl.base.secret import Secret
 from hsmctl.change.storage import Hold
@@ -51,8 +52,9 @@ def test_a_file_in_the_place_of_a_folder_is_explained(use: Callable[[Path], obje
         lambda path: FileBreaker(path, FakeClock()).refused_logins(),
         lambda path: FileJournal(path / "journal", FakeClock()).size(),
         lambda path: SqliteHistory(path / "history").problem_rows(CLUSTER),
+        lambda path: _check_configuration(path / "config.toml"),
     ],
-    ids=["password", "replacement", "refused logins", "journal", "problems"],
+    ids=["password", "replacement", "refused logins", "journal", "problems", "doctor"],
 )
 def test_a_file_that_cannot_be_reached_is_not_taken_for_missing(read: Callable[[Path], object], tmp_path: Path) -> None:
     folder = tmp_path / "loop"

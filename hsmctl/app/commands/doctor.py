@@ -28,11 +28,12 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.cluster_section import unmatched_sections
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.command import SAME_CLUSTER, Command, advice_lines
-from hsmctl.base.errors import ExitCode, HsmctlError
+from hsmctl.base.errors import ExitCode, HsmctlError, file_errors
 from hsmctl.base.extras import install_command, packages
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.private_files import is_present
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.loader import config_path, read
 from hsmctl.base.settings.tokens import has_only_tokens
@@ -268,7 +269,9 @@ def _is_installed(name: str) -> bool:
 
 
 def _check_configuration(path: Path) -> DoctorRow:
-    if not path.exists():
+    with file_errors(path, "read"):
+        exists = is_present(path)
+    if not exists:
         says = f"not created yet ({path})"
         return DoctorRow(level=FindingLevel.UNKNOWN, what="configuration", says=says, next_step="hsmctl config setup")
     if path.stat().st_mode & (stat.S_IWGRP | stat.S_IWOTH):
