@@ -52,7 +52,7 @@ from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE
-from hsmctl.cluster.rules.initialization import CaChoice, CaKind, HardwareCheck, expiry_warnings
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind, HardwareCheck
 from hsmctl.cluster.rules.offline_ca import LaterOptions
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.safety_checks import Waivers
@@ -216,6 +216,7 @@ class ClusterUp(Service):
         added_hsms = request.hsms - len(existing_hsms(cluster))
         proofs = Proofs(tuple(self._ca_checks(cluster, request, anchor)))
         if needs_signature(cluster):
+            proofs += self.use(Initializations).anchor_proofs(cluster, anchor)
             proofs += self.use(Initializations).certificate_proofs(cluster, request.authority)
         proofs += creation_proofs
         proofs += Proofs((*self._context_checks(cluster), *_cluster_checks(cluster, request.new)))
@@ -768,9 +769,7 @@ class ClusterUp(Service):
         if given_ca and _ca_key(given_ca) != _ca_key(anchor or ""):
             yield f"{_ca_file(request)} is the wrong CA and is not used: another has signed the cluster's certificate"
         if needs_signature(cluster):
-            if anchor:
-                yield from expiry_warnings(self.use(CertificateChecker).describe(anchor).expires, self.clock.now())
-            else:
+            if not anchor:
                 yield "the plan creates the CA, so its fingerprint is not known yet; keep its key offline afterwards"
             if request.identity.skip:
                 yield "the hardware is not verified: the cluster stays marked UNVERIFIED"

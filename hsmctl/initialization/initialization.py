@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import ClassVar, override
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.base.command import Command
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.polling import Wait, poll_until
@@ -39,11 +39,9 @@ from hsmctl.cluster.rules.initialization import (
     CaKind,
     HardwareCheck,
     InitializationStatus,
-    certificate_warnings,
     check_may_submit,
     check_same_ca,
     check_unchanged,
-    expiry_warnings,
     initialization_status,
 )
 from hsmctl.cluster.rules.scale import emptiest_zones
@@ -52,6 +50,7 @@ from hsmctl.connection import Service
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs, new_doubts
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.io.hardware_identity import HardwareRoots
+from hsmctl.initialization.lifetimes import lifetime_proofs
 from hsmctl.initialization.rules.up_steps import new_zones
 from hsmctl.initialization.up_hosts import UpHosts
 from hsmctl.state.io.initialization_files import InitializationStore
@@ -180,7 +179,7 @@ class Initializations(Service):
         submission = replace(self._submission(cluster, allow_unreachable), anchor_sha256=anchor_sha256)
         steps = (submit_step(submission), wait_cluster_step("initialized"))
         anchor = self.require_document(cluster.cluster_id, ANCHOR)
-        proofs = Proofs(self._ca_to_confirm(anchor), self._expiry_warnings(anchor))
+        proofs = Proofs(self._ca_to_confirm(anchor)) + self.anchor_proofs(cluster, anchor)
         return self.build_plan(cluster, steps, proofs + self.certificate_proofs(cluster, CaChoice()), allow_unreachable)
 
     def plan(self, cluster: Cluster, choice: CaChoice, identity: HardwareCheck, allow_unreachable: str = "") -> Plan:
@@ -216,13 +215,12 @@ class Initializations(Service):
         warnings = []
         if identity.skip:
             warnings.append("the hardware is not verified: the cluster stays marked UNVERIFIED")
-        warnings += self._expiry_warnings(anchor)
         signer = self.store.load(cluster.cluster_id).signed_by
         if signer and not self.is_signed_anew(cluster.cluster_id, choice):
             warnings.append(f"the CSR is not signed again: the certificate from {signer} is submitted")
             anchor = self.store.document(cluster.cluster_id, ANCHOR)
-        proofs = Proofs(self._ca_to_confirm(anchor), tuple(warnings)) + self.certificate_proofs(cluster, choice)
-        return self.build_plan(cluster, steps, proofs, allow_unreachable)
+        proofs = Proofs(self._ca_to_confirm(anchor), tuple(warnings)) + self.anchor_proofs(cluster, anchor)
+        return self.build_plan(cluster, steps, proofs + self.certificate_proofs(cluster, choice), allow_unreachable)
 
     def check_may_sign(self, cluster: Cluster, choice: CaChoice, identity: HardwareCheck, anchor: str | None) -> None:
         """Refuse what would stop the verification or the signature, as far as that is known without a secret.
@@ -253,8 +251,22 @@ class Initializations(Service):
         if cluster.certificates.csr:
             verifier.verify(cluster.certificates)
 
+    def anchor_proofs(self, cluster: Cluster, anchor: str | None) -> Proofs:
+        """Return the refusal or the warning for a trust anchor that expires early; None stands for a new CA."""
+        if anchor is None:
+            return Proofs()
+        fix = self._signing_advice(cluster, "use a CA that lasts longer, as with -days 3652 of openssl")
+        return lifetime_proofs("the trust anchor", self._certificates.describe(anchor).expires, self.clock.now(), fix)
+
+    def _signing_advice(self, cluster: Cluster, advice: str) -> str:
+        """Add the command that replaces a stored signature, which the other commands would keep."""
+        if cluster.cluster_id and self.store.load(cluster.cluster_id).signed_sha256:
+            files = {"--signed-cert": Blank("FILE"), "--trust-anchor": Blank("CA_FILE")}
+            return f"{advice}, then run " + Command("cluster init sign", cluster=cluster.cluster_id, options=files)
+        return advice
+
     def certificate_proofs(self, cluster: Cluster, choice: CaChoice) -> Proofs:
-        """Return a passed check that describes the certificate to submit, and warnings about its expiry.
+        """Return a passed check that describes the certificate to submit, and what speaks against its expiry.
 
         Raises Conflict if the offline CA's certificate breaks a rule of CloudHSM.
         """
@@ -278,8 +290,11 @@ class Initializations(Service):
             holds=True,
             why=f"valid until {certificate.expires:%Y-%m-%d}, SHA-256 {certificate.sha256}",
         )
-        anchor_expires = self._certificates.describe(anchor).expires
-        return Proofs((certificate_check,), certificate_warnings(certificate.expires, anchor_expires, self.clock.now()))
+        proofs = Proofs((certificate_check,))
+        if certificate.expires < self._certificates.describe(anchor).expires:  # otherwise the anchor is at fault
+            fix = self._signing_advice(cluster, "have the CSR signed for longer, as with -days 3652 of openssl")
+            proofs += lifetime_proofs("the cluster's certificate", certificate.expires, self.clock.now(), fix)
+        return proofs
 
     def is_signed_anew(self, cluster_id: str, choice: CaChoice) -> bool:
         """Return whether `choice` has a different certificate from the same offline CA as the stored one.
@@ -356,11 +371,6 @@ class Initializations(Service):
             return ()
         ca = self._certificates.describe(anchor)
         return (Precondition.to_compare(f"the CA is {ca.subject}", ca.sha256),)
-
-    def _expiry_warnings(self, anchor: str | None) -> tuple[str, ...]:
-        if anchor is None:
-            return ()
-        return expiry_warnings(self._certificates.describe(anchor).expires, self.clock.now())
 
     def require_document(self, cluster_id: str, name: str) -> str:
         """Return a stored certificate; raise Conflict if it is missing."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 from contextlib import nullcontext
 from dataclasses import replace
-from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -26,7 +25,6 @@ from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.initialization import certificate_warnings
 from hsmctl.host.io.cli_version import read_version
 from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.initialization.io.hardware_identity import HardwareRoots
@@ -408,12 +406,6 @@ def test_the_certificate_of_an_offline_ca_is_shown_and_can_be_signed_again(regio
     (region.folder / "signed.pem").write_text(longer)
     assert region.run(*UP, *options).code == 0
     assert region.ceremonies.document(name, "signed.pem") == longer
-
-
-@pytest.mark.parametrize(("days", "anchor_days", "warns"), [(30, 3652, True), (3000, 3652, False), (30, 30, False)])
-def test_a_short_certificate_is_named_unless_its_anchor_is(days: int, anchor_days: int, warns: bool) -> None:
-    ends = (world.NOW + timedelta(days=days), world.NOW + timedelta(days=anchor_days))
-    assert bool(certificate_warnings(*ends, world.NOW)) is warns
 
 
 def test_a_missing_intermediate_is_named() -> None:

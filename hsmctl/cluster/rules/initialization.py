@@ -11,20 +11,14 @@ because CloudHSM makes a new CSR when it replaces the first HSM: the old signatu
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import datetime, timedelta
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
-from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.state.rules.initialization import Initialization
-
-SHORT_ANCHOR = timedelta(days=5 * 365)
-"""A trust anchor that expires within this time gets a warning. AWS's guide makes one for 3652 days
-(initialize-cluster)."""
 
 _SUBMITTED_STATES = (ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED)
 
@@ -221,20 +215,3 @@ def check_same_ca(initialization: Initialization, planned_sha256: str | None) ->
             why,
             "to accept it: " + Command("cluster init submit", cluster=name),
         )
-
-
-def expiry_warnings(end: datetime, now: datetime) -> tuple[str, ...]:
-    """Warn of a trust anchor that ends within years: it stays with the cluster for its whole life."""
-    if end - now > SHORT_ANCHOR:
-        return ()
-    days = pluralize((end - now).days, "day")
-    return (f"the trust anchor expires on {end:%Y-%m-%d}, in {days}, and can never be replaced",)
-
-
-def certificate_warnings(end: datetime, anchor_end: datetime, now: datetime) -> tuple[str, ...]:
-    """Warn of a cluster certificate that expires within years, and before its trust anchor."""
-    if end - now > SHORT_ANCHOR or end >= anchor_end:
-        return ()
-    days = pluralize((end - now).days, "day")
-    warning = f"the cluster's certificate expires on {end:%Y-%m-%d}, in {days}, and can never be replaced"
-    return (f"{warning}; AWS's guide signs it for 3652 days",)

@@ -26,7 +26,7 @@ from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
-from hsmctl.cli.change import ChangeOptions, begin_change, changes, run_change, saves_settings
+from hsmctl.cli.change import ChangeOptions, begin_change, changes, may_break, run_change, saves_settings
 from hsmctl.cli.key_tokens import token_or_cluster
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, Rare
 from hsmctl.cli.session import Session
@@ -273,6 +273,7 @@ def identity_options(function: Callable[..., int]) -> Callable[..., int]:
 @authority_options
 @unreachable_option
 @changes
+@may_break
 @saves_settings
 def run(
     session: Session,
@@ -353,6 +354,7 @@ def sign(session: Session, cluster: str | None, authority: CaChoice, break_glass
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @unreachable_option
 @changes
+@may_break
 def submit(session: Session, cluster: str | None, allow_unreachable: str, options: ChangeOptions) -> int:
     """Send the signed certificate and the trust anchor to AWS. Neither can be changed later."""
     return run_change(

@@ -26,6 +26,7 @@ from hsmctl.cli.change import (
     begin_change,
     changes,
     confirm,
+    may_break,
     override_options,
     run_change,
     run_with_progress,
@@ -117,6 +118,7 @@ class UpResult:
 @unreachable_option
 @override_options("--allow-single-az")
 @changes
+@may_break
 @saves_settings
 def up(
     session: Session,
