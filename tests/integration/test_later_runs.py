@@ -8,13 +8,11 @@ from pathlib import Path
 
 import pytest
 from support.key.outside_ca import OutsideCa, as_pem
-from support.token.softhsm_token import PASSWORD, USER
-from support.world import CLUSTER, NOW
+from support.token.softhsm_token import PASSWORD
+from support.world import NOW
 
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.change.rules.plan import Plan, Step
-from hsmctl.integration.rules.deletion_warnings import guard_services
 from hsmctl.integration.rules.host import HostFile
 
 WEB = "/etc/hsmctl/integrations/web"
@@ -309,15 +307,6 @@ def test_the_password_file_counts_for_the_contexts_own_user(web, tmp_path) -> No
     token = replace(web.context.tokens[0], password=Source(SourceKind.FILE, (str(tmp_path / "missing"),)))
     web.context = replace(web.context, tokens=(token,))
     web.do(f"integration apply web --ca-key ca --ca-cert ca.pem --password-file {tmp_path}/password")
-
-
-@pytest.mark.parametrize(("label", "user", "count"), [("tls", USER, 1), ("tls", "other", 0), ("ca", USER, 0)])
-def test_unsharing_the_key_from_the_services_user_warns(world, label, user, count) -> None:
-    world.as_cloudhsm()
-    world.do(f"{INSTALL} nginx --crypto-user {USER}")
-    step = Step(action="unshare-key", says="", inputs={"with_user": user}, key_label=label)
-    plan = Plan(title="", region="", account="", made_at=NOW, cluster_id=CLUSTER, steps=(step,))
-    assert len(guard_services(plan, world.journal.summary).warnings) == count
 
 
 def test_a_renewal_journals_the_certificate_that_it_deletes_from_the_token(world) -> None:

@@ -11,8 +11,8 @@ APPLY = f"integration apply web --product nginx --server-name a.test --key tls -
 BREAKS = ("key delete tls --pair --now unused", "key rename tls other", "key set tls id=0a0b")
 
 
-def failed_checks(world, action, cluster_id=None, **inputs):
-    step = Step(action=action, says="", inputs=inputs)
+def failed_checks(world, action, cluster_id=None, key_label="", **inputs):
+    step = Step(action=action, says="", inputs=inputs, key_label=key_label)
     plan = Plan(title="", region="", account="", made_at=NOW, cluster_id=cluster_id, steps=(step,))
     return [check.why for check in guard_services(plan, world.journal.summary).unmet]
 
@@ -65,6 +65,13 @@ def test_the_user_of_a_server_is_not_deleted(world):
     assert failed_checks(world, "delete-user", CLUSTER, name=USER)
     assert not failed_checks(world, "delete-user", CLUSTER, name="other")
     assert not failed_checks(world, "change-password", CLUSTER, name=USER)
+
+
+@pytest.mark.parametrize(("label", "user", "count"), [("tls", USER, 1), ("tls", "other", 0), ("ca", USER, 0)])
+def test_the_key_of_a_server_stays_shared_with_its_user(world, label, user, count):
+    world.as_cloudhsm()
+    world.do(APPLY)
+    assert len(failed_checks(world, "unshare-key", CLUSTER, label, with_user=user)) == count
 
 
 def test_a_master_key_of_oracle_is_not_deleted(world):

@@ -1,7 +1,7 @@
 """Guards the keys, crypto users, clusters and backups that a service needs against other plans.
 
-A plan that deletes or renames a service's key, or deletes its user, is refused. A step that can be undone, or whose
-purpose is to end a use, gets a warning.
+A plan that deletes or renames a service's key, unshares it from the service's user, or deletes that user, is refused.
+Any other change of them gets a warning, as does disabling the key, whose purpose is to end its use.
 
 The services are integrations, and are known from the journal, so that no client host has to be contacted. The
 `integration` commands write the three kinds of journal record below with `journal_fields`, and `guard_services`
@@ -86,7 +86,7 @@ def _is_lasting_break(plan: Plan, step: Step, record: _Record | None) -> bool:
     Args:
         record: None for a master key of Oracle, whichever database has made it.
     """
-    if step.action == AccessAction.DELETE_USER:
+    if step.action in (AccessAction.DELETE_USER, KeyAction.UNSHARE_KEY):
         return True
     renames = step.action == KeyAction.CHANGE_KEY and not {"label", "id"}.isdisjoint(attributes_of_inputs(step.inputs))
     if not (renames or step.action == KeyAction.DELETE_KEY):
@@ -103,9 +103,9 @@ def _refusal(says: str, step: Step, record: _Record | None) -> Precondition:
     fix = "keep it for as long as the database or any backup of it exists"
     if record and record.get("product") != Product.ORACLE:
         name, _, host = str(record.get("integration")).partition(" on ")
-        option = (
-            {"--crypto-user": Blank("USER")} if step.action == AccessAction.DELETE_USER else {"--key": Blank("KEY")}
-        )
+        option = {"--crypto-user": Blank("USER")}
+        if step.action in _KEY_ACTIONS:
+            option = {"--key": Blank("KEY")}
         change = Command("integration apply", name, cluster=None, options={"--host": host, **option})
         remove = Command("integration remove", name, cluster=None, options={"--host": host})
         fix = "first give it another: " + change + "; or " + remove

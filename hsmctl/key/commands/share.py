@@ -12,6 +12,7 @@ from hsmctl.cli.change import (
     ChangeOptions,
     changes,
     completable,
+    may_break,
 )
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
@@ -74,6 +75,7 @@ def share_keys(
 @_add_sharing_options
 @changes
 @completable
+@may_break
 @with_token_options
 def unshare_keys(
     session: Session,
@@ -85,7 +87,10 @@ def unshare_keys(
     owner: str,
     bundle: str,
 ) -> int:
-    """Stop sharing keys of a cluster with other crypto users. This uses cloudhsm-cli on a client host."""
+    """Stop sharing keys of a cluster with other crypto users. This uses cloudhsm-cli on a client host.
+
+    Refused if an integration uses the key as such a user.
+    """
     wanted = SharingWanted(users=users, shared=False, bundle=bundle)
     return _change_sharing(session, _choice_for_owner(choice, owner), options, keys, terms, wanted)
 
