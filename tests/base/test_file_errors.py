@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from support.full_disk import full_disk
@@ -13,8 +14,12 @@ from support.world import CLUSTER, NOW, FakeClock
 from hsmctl.app.commands.doctor import _check_configuration
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, file_errors
 from hsmctl.base.secret import Secret
+from hsmctl.base.settings import Context
+from hsmctl.base.settings.check import _check_file
+from hsmctl.base.settings.loader import load_lab_context
 from hsmctl.change.storage import Hold
 from hsmctl.password.io.storage import PasswordFile
+from hsmctl.posture.commands.snapshot import _stored_baseline
 from hsmctl.state.io.history_file import SqliteHistory
 from hsmctl.state.io.hold_files import FileHolds
 from hsmctl.state.io.initialization_files import InitializationStore
@@ -23,6 +28,10 @@ from hsmctl.state.rules.initialization import Initialization
 from hsmctl.token.io.pin_breaker import FileBreaker
 
 HOLD = Hold(cluster_id=CLUSTER, reason="x", set_at=NOW, set_by="ops")
+
+
+def session_with_state(folder: Path) -> SimpleNamespace:
+    return SimpleNamespace(connection=SimpleNamespace(settings=SimpleNamespace(state_folder=folder, context=Context())))
 
 
 @pytest.mark.parametrize(
@@ -53,14 +62,26 @@ def test_a_file_in_the_place_of_a_folder_is_explained(use: Callable[[Path], obje
         lambda path: FileJournal(path / "journal", FakeClock()).size(),
         lambda path: SqliteHistory(path / "history").problem_rows(CLUSTER),
         lambda path: _check_configuration(path / "config.toml"),
+        lambda path: load_lab_context(SimpleNamespace(lab_home=path)),
+        lambda path: _stored_baseline(session_with_state(path)),
     ],
-    ids=["password", "replacement", "refused logins", "journal", "problems", "doctor"],
+    ids=["password", "replacement", "refused logins", "journal", "problems", "doctor", "lab", "baseline"],
 )
 def test_a_file_that_cannot_be_reached_is_not_taken_for_missing(read: Callable[[Path], object], tmp_path: Path) -> None:
     folder = tmp_path / "loop"
     folder.symlink_to(folder)  # unlike a missing permission, this stops root too
     with pytest.raises(Unreachable, match="symbolic links"):
         read(folder)
+
+
+def test_the_check_of_the_settings_tells_a_file_that_cannot_be_reached_from_a_missing_one(tmp_path: Path) -> None:
+    folder = tmp_path / "loop"
+    folder.symlink_to(folder)
+    (unreachable,) = _check_file("customer_ca", folder / "ca.crt")
+    assert "cannot be read: Too many levels of symbolic links" in str(unreachable)
+    for path in (tmp_path / "ca.crt", tmp_path):
+        (missing,) = _check_file("customer_ca", path)
+        assert "there is no file" in str(missing)
 
 
 def test_missing_permission_is_denied_and_a_full_disk_is_not() -> None:

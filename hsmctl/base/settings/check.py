@@ -16,9 +16,10 @@ from typing import NamedTuple
 
 from hsmctl.base.aws_profiles import aws_profiles
 from hsmctl.base.command import Command, LiteralAwsCommand
-from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.errors import HsmctlError, UsageError, reason
 from hsmctl.base.loopback import EMULATOR_ENDPOINT_HINT, is_loopback
 from hsmctl.base.pem import read_certificates
+from hsmctl.base.private_files import is_present
 from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
 from hsmctl.base.secret_names import name_problem
 from hsmctl.base.settings import Context, ContextKind
@@ -167,7 +168,13 @@ def _check_profile(name: str, environ: Mapping[str, str]) -> Iterator[SettingPro
 
 
 def _check_file(key: str, path: Path) -> Iterator[SettingProblem]:
-    if not path.is_file():
+    try:
+        is_file = is_present(path) and path.is_file()
+    except OSError as error:
+        fix = f"ls -ld {shell_word(path.parent)}"
+        yield SettingProblem(key, f"{path} cannot be read: {reason(error)}", fix, is_outside=True)
+        return
+    if not is_file:
         fix = "correct the path; relative paths start from this file's folder"
         yield SettingProblem(key, f"there is no file {path}", fix, is_outside=True)
     elif not os.access(path, os.R_OK):

@@ -19,8 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from hsmctl.base.documents import toml_document
-from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.errors import Conflict, Denied, UsageError, file_errors
 from hsmctl.base.home_paths import expand_home
+from hsmctl.base.private_files import is_present
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings, Ui
 from hsmctl.base.settings.lines import key_lines, line_of
 from hsmctl.base.settings.values import context_values, did_you_mean, refuse_unknown, require_table, ui_values
@@ -92,8 +93,9 @@ def load_lab_context(settings: Settings) -> Settings:
     Raises Conflict if that folder has no lab.
     """
     path = settings.lab_home / "context.toml"
-    if not path.is_file():
-        raise Conflict("no lab", f"{path} does not exist", "hsmctl lab up")
+    with file_errors(path, "read"):
+        if not is_present(path):
+            raise Conflict("no lab", f"{path} does not exist", "hsmctl lab up")
     context = read(path).get(LAB)
     if context is None or context.kind is not ContextKind.LAB:
         raise Conflict(str(path), "not the context of a lab", "hsmctl lab reset --yes")

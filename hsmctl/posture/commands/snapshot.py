@@ -15,12 +15,12 @@ from urllib.parse import quote
 import click
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, ExitCode, UsageError
+from hsmctl.base.errors import Conflict, ExitCode, UsageError, file_errors
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.json_encoding import json_text
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
-from hsmctl.base.private_files import write_private
+from hsmctl.base.private_files import is_present, write_private
 from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import age, pluralize
 from hsmctl.cli.output import envelope
@@ -160,7 +160,9 @@ def _baseline_path(session: Session) -> Path:
 def _stored_baseline(session: Session) -> Path:
     """Return the path of the context's baseline. Raises Conflict if none is stored."""
     path = _baseline_path(session)
-    if not path.exists():
+    with file_errors(path, "read"):
+        exists = is_present(path)
+    if not exists:
         why = "this context has no baseline"
         raise Conflict(
             "nothing to compare with",
