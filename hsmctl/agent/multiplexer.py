@@ -17,6 +17,8 @@ from contextlib import suppress
 READY = b"hsmctl multiplexer 1\n"
 SHELL, CONNECT, DATA, ERRORS, TAKEN, END = range(6)
 """The kinds of frames. CONNECT has `ADDRESS PORT SECONDS`, and TAKEN the number of bytes that hsmctl has used."""
+MARK = b"%!"
+"""Begins each frame, and occurs in none. Programs of the host's login can print between the frames."""
 CHUNK = 64 * 1024
 WINDOW = 4 * 1024 * 1024
 """How much of a channel's output may be on its way or unused, so that no channel holds up the others."""
@@ -24,13 +26,13 @@ _printing = threading.Lock()
 
 
 def pack_frame(number: int, kind: int, data: bytes) -> bytes:
-    """Return the line of a frame: its bytes with `%` and line ends escaped, its channel and its kind."""
-    return b"%s %d %d\n" % (data.replace(b"%", b"%25").replace(b"\n", b"%0A"), number, kind)
+    """Return the line of a frame: the mark, its bytes with `%` and line ends escaped, its channel and its kind."""
+    return MARK + b"%s %d %d\n" % (data.replace(b"%", b"%25").replace(b"\n", b"%0A"), number, kind)
 
 
 def unpack_frame(line: bytes) -> "tuple[int, int, bytes]":
-    """Return the channel, kind and bytes of a frame. Raises ValueError if the line is none."""
-    data, number, kind = line.rsplit(b" ", 2)
+    """Return the channel, kind and bytes of the frame that ends a line. Raises ValueError if there is none."""
+    data, number, kind = line[line.rindex(MARK) + len(MARK) :].rsplit(b" ", 2)
     return int(number), int(kind), data.replace(b"%0A", b"\n").replace(b"%25", b"%")
 
 

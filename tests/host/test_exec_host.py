@@ -34,7 +34,14 @@ def with_only(folder: Path, *programs: str) -> closing[ExecHost]:
 
 
 @pytest.mark.parametrize(
-    "command", [PLAIN, ("bash",), ("sh", "-c"), ("sh", "-c", 'echo Welcome; "$@" 2>&1; echo Bye; exit 0', "--")]
+    "command",
+    [
+        PLAIN,
+        ("bash",),
+        ("sh", "-c"),
+        ("sh", "-c", "exec /bin/bash"),
+        ("sh", "-c", 'echo Welcome; "$@" 2>&1; echo Bye; exit 0', "--"),
+    ],
 )
 def test_input_output_and_status_arrive_unchanged(command: tuple[str, ...]) -> None:
     data = b"-" + bytes(range(256)) * 600
@@ -146,6 +153,17 @@ def test_any_bytes_pass_through_the_session_unchanged() -> None:
         program = host.open_process(("cat",), soon())
         program.send(sent + b"end", soon())
         assert program.read_until("end", soon()) == sent
+
+
+@pytest.mark.parametrize("noise", [b"You have mail\n", b"job 1 2\n", b"50% done"])
+def test_what_a_background_job_of_the_login_prints_is_skipped(tmp_path: Path, noise: bytes) -> None:
+    with closing(ExecHost("pod", counting(tmp_path, *PLAIN), soon())) as host:
+        program = host.open_process(("cat",), soon())
+        (session,) = sessions(tmp_path)
+        Path(f"/proc/{session}/fd/1").write_bytes(noise)
+        program.send(b"a.", soon())
+        assert program.read_until(".", soon()) == b"a"
+    assert sessions(tmp_path) == [session]
 
 
 def test_output_that_nobody_reads_is_limited_and_holds_up_nothing() -> None:

@@ -131,7 +131,8 @@ class ExecHost:
 
     def _start_multiplexer(self, deadline: float) -> MultiplexedSession | None:
         """Start the multiplexer in a session; None if the host's Python is too old or incomplete for it."""
-        session = self._sessions.open_process(multiplexer_command(self._command[-1]), deadline)
+        shell = self._command[-1].split()[-1]  # ssh and `sh -c` take a whole command line as one word
+        session = self._sessions.open_process(multiplexer_command(shell), deadline)
         if session.read_until(READY.decode(), deadline_for_answer(deadline)) is not None:
             return MultiplexedSession(session)
         session.close()

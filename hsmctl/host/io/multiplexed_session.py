@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 
 from hsmctl.agent import multiplexer
-from hsmctl.agent.multiplexer import CHUNK, CONNECT, DATA, END, SHELL, TAKEN, WINDOW, pack_frame, unpack_frame
+from hsmctl.agent.multiplexer import CHUNK, CONNECT, DATA, END, MARK, SHELL, TAKEN, WINDOW, pack_frame, unpack_frame
 from hsmctl.host.io.framed_shell import PYTHON, FramedSession
 
 _FLUSH_SECONDS = 1.0
@@ -90,12 +90,12 @@ class MultiplexedSession:
         self._unsent.put(b"")
 
     def _frames(self) -> Iterator[tuple[int, int, bytes]]:
-        """Yield the frames until the session ends, or prints something else."""
+        """Yield the frames until the session ends, or one is damaged. Other output is skipped."""
         unfinished = b""
         with suppress(ValueError):
             while len(unfinished) <= _LONGEST_LINE and (part := self._session.receive(time.monotonic() + _DAY)) != b"":
                 *lines, unfinished = (unfinished + (part or b"")).split(b"\n")
-                yield from map(unpack_frame, lines)
+                yield from (unpack_frame(line) for line in lines if MARK in line)
 
     def _end(self, last_words: bytes) -> None:
         with self._lock:
