@@ -20,6 +20,8 @@ _BACKOFF = 1.5
 LONGEST_OUTAGE = timedelta(minutes=10)
 _FIRST_OUTAGE_PAUSE = 0.5
 _LONGEST_OUTAGE_PAUSE = 15.0
+_LAST_TRY_SECONDS = 2.0
+"""How long before the command's time limit a wait gives up. At the limit an alarm would end it, and name no cause."""
 
 type Wait[T] = Generator[str, None, T]
 """Yields a description of each state that was seen; returns the final value."""
@@ -32,8 +34,8 @@ class DuringOutage(str):
 def outlast_outage[T](read: Callable[[], T], clock: Clock, deadline: float = math.inf) -> Wait[T]:
     """Return the value of `read`, which is repeated while it fails with an outage. It must change nothing.
 
-    Raises Unreachable after `LONGEST_OUTAGE`, at the command's time limit, or at the monotonic time `deadline`. That
-    error is no outage, so that no outer wait begins again.
+    Raises Unreachable after `LONGEST_OUTAGE`, just before the command's time limit, or at the monotonic time
+    `deadline`. That error is no outage, so that no outer wait begins again.
     """
     began: float | None = None
     pause = _FIRST_OUTAGE_PAUSE
@@ -45,7 +47,7 @@ def outlast_outage[T](read: Callable[[], T], clock: Clock, deadline: float = mat
                 raise
             now = clock.monotonic()
             began = now if began is None else began
-            left = min(began + LONGEST_OUTAGE.total_seconds() - now, deadline - now, seconds_left())
+            left = min(began + LONGEST_OUTAGE.total_seconds() - now, deadline - now, seconds_left() - _LAST_TRY_SECONDS)
             if left <= 0:
                 what = f"no answer from AWS for {elapsed_text(timedelta(seconds=now - began))}"
                 raise Unreachable(what, str(error), error.hint) from error
