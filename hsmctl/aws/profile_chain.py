@@ -45,10 +45,15 @@ class ProfileChain:
         return shell_word(list(self.profiles)[-1])
 
     @property
+    def uses_sso(self) -> bool:
+        """Whether the last profile signs in to IAM Identity Center."""
+        return not {"sso_session", "sso_start_url"}.isdisjoint(list(self.profiles.values())[-1])
+
+    @property
     def renewal(self) -> str:
         """The hint on how to get new credentials for the last profile."""
         settings = list(self.profiles.values())[-1]
-        if "sso_session" in settings or "sso_start_url" in settings:
+        if self.uses_sso:
             return LiteralAwsCommand(f"sso login --profile {self.source}")
         if "login_session" in settings:
             return LiteralAwsCommand(f"login --profile {self.source}")

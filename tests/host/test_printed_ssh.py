@@ -76,7 +76,12 @@ def test_an_expired_sign_in_of_the_tunnel_gets_its_login(tunnel, complaint, opti
     assert hint_of(over_ssh(tunnel, f"ProxyCommand {tunnel} {options}\n")) == f"aws sso login --profile {profile}"
 
 
-def test_an_expired_sign_in_of_an_exec_command_gets_its_login(tunnel):
+@pytest.mark.parametrize(
+    ("default", "profile"),
+    [("[default]\nsso_session = s\n", "default"), ("[default]\naws_access_key_id = a\n", "PROFILE"), ("", "PROFILE")],
+)
+def test_an_expired_sign_in_of_an_exec_command_gets_no_guessed_profile(tunnel, default, profile):
+    tunnel.with_name("aws").write_text(PROFILES + default)
     tunnel.with_name("complaint").write_text(SSO_EXPIRED)
     hosts = HostConnections({}, commands={"app1": (str(tunnel),)}, profile="prod")
-    assert hint_of(hosts) == "aws sso login --profile default"
+    assert hint_of(hosts).endswith(f"aws sso login --profile {profile}")

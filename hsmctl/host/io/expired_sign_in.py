@@ -20,14 +20,19 @@ def renewal_hint(complaint: str, command_line: str) -> str:
     """Return how to sign in again; empty if the command's complaint is about something else.
 
     The profile is the last one that the command line names, or else that of the environment. For a role, the sign-in
-    is that of its source profile.
+    is that of its source profile. The default profile counts only if it can have caused the complaint about SSO.
     """
     is_sso = _SSO_EXPIRED.search(complaint)
     if not is_sso and not _EXPIRED.search(complaint):
         return ""
-    *_, name = os.environ.get("AWS_PROFILE") or "default", *_PROFILE.findall(command_line)
+    *_, name = os.environ.get("AWS_PROFILE"), *_PROFILE.findall(command_line)
     profiles = {}
     with suppress(UsageError):
         profiles = read_profiles(os.environ)
-    chain = ProfileChain.from_profile(name, profiles)
-    return LiteralAwsCommand(f"sso login --profile {chain.source}") if is_sso else chain.renewal
+    chain = ProfileChain.from_profile(name or "default", profiles)
+    if not is_sso:
+        return chain.renewal
+    if name or chain.uses_sso:
+        return LiteralAwsCommand(f"sso login --profile {chain.source}")
+    login = LiteralAwsCommand("sso login --profile PROFILE")
+    return "sign in with the profile that the command uses, such as that of a kubeconfig: " + login
