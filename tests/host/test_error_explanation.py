@@ -42,6 +42,7 @@ def test_what_is_unknown_has_no_explanation(text: str) -> None:
         *("0x0000000000000021", "Using slot 0 with a present token (0x1)", "C_FindObjects returned 3 objects"),
         *("0x80090016", "SignTool Error: SignerSign() failed. (-2146893802/0x80090016)", "error 0x80070005"),
         *("0x80004005", "0xC0000005", "Windows error code 0x5", "the script returned 1", "mechanism 0x80001087"),
+        "C_FindObjects succeeded, returning 5 handles",
     ],
 )
 def test_other_numbers_are_no_return_values(text: str) -> None:

@@ -25,8 +25,9 @@ _NUMBER = r"(0x[0-9a-f]{1,16}|[0-9]{1,10})\b"
 _BARE_NUMBER = re.compile(r"0x[0-9a-f]{1,8}|[0-9]{1,10}", re.IGNORECASE)
 """A number that may be a return value. Longer ones are not: a key reference has 16 digits."""
 _NUMBER_AFTER_KEYWORD = re.compile(
-    r"\b(rv|ck_rv|ckr|ret|rc|return (?:value|code)|error code|return(?:ed|ing)|failed with|failed|error|PKCS11Exception"
-    rf"|C_\w+(?:\(\))?(?= ?[:=]))\b[ :=(\[]{{1,4}}{_NUMBER}(?![.-]\w| (?:key|object|slot|byte|session|time)s?\b)",
+    r"\b(rv|ck_rv|ckr|ret|rc|return (?:value|code)|error code|returned|returning(?= 0x)|failed with|failed|error"
+    rf"|PKCS11Exception|C_\w+(?:\(\))?(?= ?[:=]))\b[ :=(\[]{{1,4}}{_NUMBER}"
+    r"(?![.-]\w| (?:key|object|slot|byte|session|time)s?\b)",
     re.IGNORECASE,
 )
 """Matches a word such as `rv`, `error` or `C_Sign:` and the number after it, as two groups. A number that is part of a
