@@ -272,6 +272,8 @@ def _check_connected(precondition: Precondition, cluster: Cluster, console: CliC
         members = cluster.member_count
         states = "ACTIVE or DEGRADED"
         fix += f"; or replace {', '.join(degraded_ids)} first"
+    else:
+        fix += "; if an HSM has failed, follow " + Command("status", cluster=SAME_CLUSTER)
     if precondition.waiver:
         fix += "; or change only the connected HSMs " + waive(precondition.waiver, "with")
     else:

@@ -423,16 +423,14 @@ def equal_counts(
     On a busy cluster the counts show only large gaps, above all the first few counts of a new HSM. The result is then
     also marked unknown, and says which gaps it can miss.
     """
+    check_or_waive = Command("sync check", cluster=SAME_CLUSTER) + ", or " + waive("--allow-unequal")
     base = Precondition(
         key=SafetyCheck.COUNTS,
         what="all ACTIVE HSMs hold the same number of token keys",
         problem="the HSMs hold different numbers of token keys",
         holds=False,
         grade=Grade.INFERRED,
-        fix="wait until CloudHSM has copied the keys: "
-        + Command("sync check", cluster=SAME_CLUSTER)
-        + ", or "
-        + waive("--allow-unequal"),
+        fix="wait until CloudHSM has copied the keys: " + check_or_waive,
         waiver="--allow-unequal",
     )
     if len(active_ids) < 2:
@@ -441,7 +439,8 @@ def equal_counts(
         return unreadable(base, samples)
     counts = _current_counts(samples.value, active_ids, now)
     if uncounted_ids := {*active_ids} - counts.keys():
-        return replace(base, unknown=True, why=f"CloudWatch has no key count for {', '.join(sorted(uncounted_ids))}")
+        why = f"CloudWatch has no key count for {', '.join(sorted(uncounted_ids))}"
+        return replace(base, unknown=True, why=why, fix="wait if the HSM is new, or find out why: " + check_or_waive)
     gaps = present_gaps(counts, now)
     recent_samples = select_recent({hsm_id: samples.value[hsm_id] for hsm_id in active_ids}, now)
     last_counts = latest_common_counts(recent_samples)

@@ -22,7 +22,9 @@ from hsmctl.sync.rules.removing.last_copy import CopyAtRisk
 from hsmctl.sync.rules.removing.proof import all_keys_listed_at
 from hsmctl.sync.rules.removing.surplus import open_surpluses
 
-WHILE_KEPT = "It is billed, and unless it answers, key checks stay incomplete and changes of users are refused"
+WHILE_KEPT = (
+    "It is billed. Unless it answers, key checks stay incomplete, and changes of existing keys and of users are refused"
+)
 """What it means that a failed HSM stays beside its replacement."""
 
 
