@@ -192,7 +192,7 @@ class LastCopySearch:
         decision = self.decision
         doubts = {hsm.hsm_id: PastDoubt(present_doubt(hsm, is_repair=is_repair)) for hsm in decision.hsms}
         other_ids = [hsm_id for hsm_id, doubt in doubts.items() if not doubt.says]
-        if other_ids and decision.staying_ids:
+        if other_ids and (decision.staying_ids or decision.gains_hsm):
             cleared_at = {hsm_id: all_keys_listed_at(self._observations, hsm_id) for hsm_id in other_ids}
             try:
                 doubts |= self._connection.use(PastDoubts).find(self._cluster, cleared_at, decision.staying_ids)
