@@ -63,6 +63,7 @@ from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.evidence.healed_surpluses import HealedSurpluses
 from hsmctl.sync.evidence.new_hsms import new_hsms
 from hsmctl.sync.evidence.reported_risks import ReportedRisks
+from hsmctl.sync.evidence.returned_hsms import ReturnedHsms
 from hsmctl.sync.listing.owner_passwords import asks_only_for_repair, listing_command
 from hsmctl.sync.listing.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.advice.situation import EarlierActions, earlier_actions
@@ -254,7 +255,7 @@ class StatusChecks(Service):
         """Turn a cluster's facts into its status.
 
         If HSMs have no metrics, this looks up whether they are new, and judges again. That can cost a request to
-        CloudTrail, so it is not done in advance. Nor is reading the counts of a failed HSM.
+        CloudTrail, so it is not done in advance. Nor is reading the counts of an HSM that has failed or is back.
         """
         facts = self._without_healed_surpluses(facts, deadline)
         cluster_id = facts.cluster.cluster_id
@@ -268,6 +269,7 @@ class StatusChecks(Service):
             password_command=listing_command(self.connection, cluster_id, owners),
             asks_only_for_repair=asks_only_for_repair(self.connection, cluster_id, owners),
             failed_counts=failed_counts,
+            doubts_of_returned=self.use(ReturnedHsms).doubts(facts.situation, deadline),
         )
         status = cluster_status(facts, options.oldest_backup)
         ids_without_metrics = frozenset(

@@ -23,7 +23,7 @@ from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.left_over import left_over_hsms
-from hsmctl.sync.rules.advice.next_steps import left_over_step, with_resumption
+from hsmctl.sync.rules.advice.next_steps import left_over_steps, with_resumption
 from hsmctl.sync.rules.advice.repair_checklist import checklist_of_steps
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
@@ -121,7 +121,7 @@ def judge_left_over(facts: Facts) -> Iterator[Problem]:
             continue  # the repair of that one ends with the right size
         if facts.situation.leaving(hsm_id).extra_keys or _may_lack_keys(facts):
             continue  # it may have a last copy, or the other HSM may be the one to go
-        steps = with_resumption((left_over_step(left_over, facts.situation),), facts.situation)
+        steps = with_resumption(left_over_steps(left_over, facts.situation), facts.situation)
         why = f"for {left_over.faulty_id}, whose place {left_over.successor.hsm_id} has taken"
         if left_over.is_for_keys:
             why = "while keys differed"

@@ -324,6 +324,20 @@ def test_a_bought_hsm_that_the_operator_has_replaced_is_still_one_too_many(site)
     assert {*site.cluster.hsms} == {site.other, site.cloud.successors[site.faulty]}
 
 
+def test_both_hsms_too_many_are_named_if_the_bought_one_was_kept_too(site):
+    repair(site)
+    *_, bought_id = site.cluster.hsms
+    site.wait(HOUR)
+    site.cluster.set_dead(bought_id, is_dead=True)
+    site.wait(12 * MINUTE)
+    assert site.run(f"hsm replace {bought_id} --repair --update-clients {CONFIRM}").code == ExitCode.PARTIAL
+    for kept_id in (site.faulty, bought_id):
+        site.cloud.begin_replacement(site.cluster.cluster_id, kept_id)
+        site.wait(HOUR)
+    assert follow_status(site).count("$ hsmctl hsm remove") == 2
+    assert len(site.cluster.hsms) == 2
+
+
 def test_a_repair_deletes_no_hsm_that_is_back_without_proof():
     with playing("unlisted user", lacks(LACKED), alone_has(SOLE), is_dead) as scene:
         scene.run(f"{scene.repair_line} {CONFIRM}")
@@ -360,6 +374,23 @@ def test_an_hsm_that_was_alone_between_two_neighbors_is_not_in_doubt():
             site.cluster.delete(label, site.cluster.hsms)
             site.wait(HOUR)
         change(f"hsm replace {site.faulty} --allow-outage small")
+
+
+def test_the_only_hsm_is_refused_for_a_past_doubt_before_another_is_bought():
+    with site_of(SHAPES["1 HSM"]) as site:
+        site.cluster.create_key(site.faulty, USERS[-1])
+        give_mfa(site)
+        site.run(f"cluster scale orders --to 2 --update-clients {CONFIRM}")
+        site.wait(HOUR)
+        *_, neighbor_id = site.cluster.hsms
+        site.cluster.lose("kek-1", [neighbor_id])
+        site.wait(HOUR)
+        overrides = "--allow-outage small --allow-unequal test --allow-last-copy test"
+        assert site.run(f"hsm remove {neighbor_id} {overrides} --update-clients {CONFIRM}").code == ExitCode.OK
+        site.wait(DAY)
+        refused = site.run(f"hsm replace {site.faulty} --allow-outage small --update-clients {CONFIRM}")
+        assert "had another key count" in refused.err
+        assert list(site.cluster.hsms) == [site.faulty]
 
 
 def lose_hosts(site):

@@ -57,6 +57,13 @@ def left_over_hsms(situation: Situation, reporting: Sequence[Hsm] = ()) -> Itera
             )
 
 
+def returned_hsm_ids(situation: Situation) -> list[str]:
+    """Return the HSMs that a repair has kept, and that work again beside the HSM that it has bought."""
+    left_overs = left_over_hsms(situation, situation.remaining_hsms(()))
+    back_ids = (left_over.faulty_id for left_over in left_overs if left_over.is_faulty_hsm_back)
+    return [hsm_id for hsm_id in back_ids if hsm_id in situation.actions.kept_at]
+
+
 def _has_taken_place(purchase: Purchase, situation: Situation) -> bool:
     """Return whether hsmctl has since deleted an HSM from before the fault, which ends a repair in single steps."""
     bought_ids = {other.hsm_id for other in situation.purchases if other.began == purchase.began}
@@ -118,7 +125,11 @@ def _bought_hsm(purchase: Purchase, successor: Hsm, situation: Situation) -> Hsm
     hsms = [hsm for hsm in existing_hsms(situation.cluster, purchase.zone) if hsm != successor]
     if not purchase.hsm_id:
         return _only_stranger(purchase, [hsm for hsm in hsms if not _came_later(hsm, purchase, situation)], situation)
-    return next((hsm for hsm in hsms if purchase.hsm_id in situation.roster.line_of(hsm.hsm_id)), None)
+    if present := next((hsm for hsm in hsms if purchase.hsm_id in situation.roster.line_of(hsm.hsm_id)), None):
+        return present
+    # If it has failed in turn and its place is empty now, the HSM that was bought for it is left.
+    bought_for_it = next((later for later in situation.purchases if later.replaces == purchase.hsm_id), None)
+    return _bought_hsm(bought_for_it, successor, situation) if bought_for_it else None
 
 
 def _came_later(hsm: Hsm, purchase: Purchase, situation: Situation) -> bool:

@@ -41,7 +41,7 @@ from hsmctl.net.rules.past_probe import BY_CONNECTION, past_probes
 from hsmctl.state.rules.observation import NEVER, RECENT
 from hsmctl.state.rules.roster import FIRST_METRICS
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
-from hsmctl.sync.rules.advice.left_over import LeftOver
+from hsmctl.sync.rules.advice.left_over import LeftOver, returned_hsm_ids
 from hsmctl.sync.rules.advice.problem_end import ProblemEnd
 from hsmctl.sync.rules.advice.situation import Purchase, Situation, repaired_hsm
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -445,6 +445,10 @@ class _MissingKeyAdvice:
     def _steps_with_overrides(self) -> Steps:
         """Return AWS Support, or else to replace the HSM although its keys cannot be compared with the others'."""
         situation = self._situation
+        # A new HSM can be a copy of one that was away, and then lacks the keys that were made meanwhile.
+        if returned_ids := [hsm_id for hsm_id in returned_hsm_ids(situation) if hsm_id not in self._faulty_ids]:
+            why = f"{some_hsms(returned_ids)} was away, and may have missed changes of keys. Replace no other HSM."
+            return self._after_wait(_support_step(situation, why))
         verb = "hsm replace"
         if self._has_replacement():
             verb = "hsm remove"
@@ -763,7 +767,17 @@ def waiting_advice(failed: Hsm, situation: Situation) -> str:
     return f"AWS's replacement keeps the address, but waiting may not be enough: {how_many}."
 
 
-def left_over_step(left_over: LeftOver, situation: Situation) -> NextStep:
+def left_over_steps(left_over: LeftOver, situation: Situation) -> Steps:
+    """Return the deletion of a needless HSM, after a listing if the HSM that is back may lack one of its keys."""
+    deletion = _left_over_deletion(left_over, situation)
+    doubt = situation.doubts_of_returned.get(left_over.faulty_id)
+    if not doubt or situation.lists_every_owner:
+        return (deletion,)
+    risk = f"{left_over.faulty_id} {doubt}, so it may lack a key. Keep {left_over.hsm.hsm_id} until that is ruled out"
+    return _mark_due(_step_to_list(situation, risk), deletion)
+
+
+def _left_over_deletion(left_over: LeftOver, situation: Situation) -> NextStep:
     """Return the step that deletes a needless HSM. Unlike a removal, a repair waits and passes its hold."""
     leaves_one = len(existing_hsms(situation.cluster)) == 2
     if left_over.is_faulty_hsm_back:  # without proof, it may have a key that equal counts hide
@@ -910,12 +924,17 @@ def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
         risk = f"Do not remove {some_hsms(tuple(surplus))}: it counts {extra_keys} of {owners} than the others"
     elif situation.lists_all_but_kms and (doubt := _doubt_of_counts(hsms)):
         risk += f": {doubt}"
+    return _step_to_list(situation, risk, _AWS_IGNORES_HOLDS)
+
+
+def _step_to_list(situation: Situation, risk: str, urgency: str = "") -> NextStep:
+    """Return the step that lets a check list more keys, or else AWS Support, which `urgency` is for."""
     if situation.has_cli_host and not situation.can_list_keys and situation.section:
         command = situation.section.command({"user": Blank("NAME")})
         return NextStep(StepAction.REPLACE, "Name a crypto user, and check again", f"{risk}.", command)
     listing = situation.password_command
     if not listing:
-        return _support_step(situation, f"{risk}. {_AWS_IGNORES_HOLDS}")
+        return _support_step(situation, f"{risk}. {urgency}".rstrip())
     if isinstance(listing, Command) and listing.verb == "sync check":
         return NextStep(StepAction.REPLACE, "List the owner's keys", f"{risk}.", listing)
     or_type = "" if situation.asks_only_for_repair else ", or `prompt` to type it"

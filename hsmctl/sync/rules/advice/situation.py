@@ -255,6 +255,8 @@ class Situation:
     """The same for the free places for users."""
     failed_counts: Mapping[str, RemovalCounts] = field(default_factory=dict)
     """For each failed HSM and each whose counts have stopped, the counts that the plan of its repair would read."""
+    doubts_of_returned: Mapping[str, str] = field(default_factory=dict)
+    """For each kept HSM that is back, what equal counts may hide, as words to follow its id. Only `status` reads it."""
     has_client_hosts: bool = False
     has_cli_host: bool = True
     """Whether a client host can run cloudhsm-cli for this cluster, without which nothing is listed."""

@@ -1,0 +1,110 @@
+"""A kept HSM that comes back has missed what happened meanwhile. The advice must not take it for the good one."""
+
+from contextlib import contextmanager
+
+import pytest
+from support.advice.paster import Paster
+from support.model.timeline import HOUR, MINUTE
+from support.outcomes.shapes import SHAPES, site_of
+
+from hsmctl.base.errors import ExitCode
+
+pytestmark = pytest.mark.extended
+
+CONFIRM = "--confirm 4d5e6f"
+KEY_OF_KMS, OTHER_KEY_OF_KMS = "kek-5", "kek-6"
+REPLACE_NO_OTHER = "Replace no other HSM"
+
+
+@contextmanager
+def kept_hsm():
+    with site_of(SHAPES["key store"]) as site:
+        site.run("sync check orders")
+        site.cluster.set_dead(site.faulty, is_dead=True)
+        site.wait(12 * MINUTE)
+        assert site.run(f"hsm replace {site.faulty} --repair --update-clients {CONFIRM}").code == ExitCode.PARTIAL
+        site.wait(HOUR)
+        yield site
+
+
+def change_keys(site, *deleted_labels):
+    """The working HSMs get a key, and delete these. Return the new key's label."""
+    cluster = site.cluster
+    label = cluster.create_key(site.other, cluster.key_makers[-1])
+    for hsm_id in cluster.reached:
+        cluster.hsms[hsm_id].keys[label] = cluster.hsms[site.other].keys[label]
+        cluster.record(hsm_id)
+    for deleted_label in deleted_labels:
+        site.wait(HOUR)
+        cluster.delete(deleted_label, cluster.reached)
+    site.wait(HOUR)
+    return label
+
+
+def status_after_return(site):
+    site.cluster.set_dead(site.faulty, is_dead=False)
+    site.wait(HOUR)
+    return checked_status(site)
+
+
+def checked_status(site):
+    site.run("sync check orders")
+    return " ".join(site.run("status orders").out.split())
+
+
+def test_the_others_are_not_replaced_for_counting_fewer_keys_than_it():
+    with kept_hsm() as site:
+        change_keys(site, KEY_OF_KMS, OTHER_KEY_OF_KMS)
+        status = status_after_return(site)
+        assert f"Ask AWS Support. {site.faulty} was away" in status
+        assert REPLACE_NO_OTHER in status
+        assert "hsmctl hsm" not in status
+
+
+def test_it_is_the_one_to_go_if_it_counts_fewer_keys():
+    with kept_hsm() as site:
+        change_keys(site)
+        status = status_after_return(site)
+        assert f"hsmctl hsm remove {site.faulty}" in status
+        assert REPLACE_NO_OTHER not in status
+
+
+def test_once_the_bought_hsm_is_gone_it_counts_like_any_other():
+    with kept_hsm() as site:
+        status_after_return(site)
+        Paster(site.run, site.wait, "4d5e6f").follow_to_green(site.run("status orders"))
+        site.cluster.lose(KEY_OF_KMS, [site.other])
+        site.wait(HOUR)
+        assert f"{site.other} --allow-unequal REASON" in checked_status(site)
+
+
+def test_the_bought_hsm_stays_if_equal_counts_can_hide_a_rotation():
+    with kept_hsm() as site:
+        *_, bought_id = site.cluster.hsms
+        change_keys(site, KEY_OF_KMS)
+        status = status_after_return(site)
+        assert f"Ask AWS Support. {site.faulty} was away from" in status
+        assert f"Keep {bought_id} until" in status
+        assert "hsmctl hsm remove" not in status
+
+
+def test_the_bought_hsm_goes_once_aws_has_copied_the_new_key():
+    with kept_hsm() as site:
+        *_, bought_id = site.cluster.hsms
+        label = change_keys(site)
+        status_after_return(site)
+        site.cluster.repair(label)
+        site.wait(HOUR)
+        site.run("sync check orders")
+        Paster(site.run, site.wait, "4d5e6f").follow_to_green(site.run("status orders"))
+        assert bought_id not in site.cluster.hsms
+        assert len(site.cluster.copies(label)) == 2
+
+
+def test_counts_that_cannot_be_read_do_not_clear_it():
+    with kept_hsm() as site:
+        assert "hsmctl hsm remove" in status_after_return(site)
+        site.cloud.obstacles.add("old metrics denied")
+        status = checked_status(site)
+        assert "its earlier key counts cannot be read" in status
+        assert "hsmctl hsm remove" not in status
