@@ -205,15 +205,15 @@ def test_unverified_hardware_is_signed_only_with_a_reason_and_stays_marked(tmp_p
 
 def test_a_trust_anchor_that_ends_within_years_is_a_warning(tmp_path: Path) -> None:
     estate = Estate(tmp_path, with_hsm())
-    short = root("Corp Root", NOW, days=(-1, 30))
+    short = root("Corp Root", NOW, days=(-1, 730))
     (tmp_path / "signed.pem").write_text(short.sign(REQUEST, NOW))
     (tmp_path / "anchor.pem").write_text(short.pem)
     named = CaChoice(ca=CaKind.OFFLINE, signed=str(tmp_path / "signed.pem"), anchor=str(tmp_path / "anchor.pem"))
     service = estate.service()
     service.verify(estate.cluster(), HardwareCheck())
-    assert "expires on 2026-12-23, in 30 days" in service.plan(estate.cluster(), named, HardwareCheck()).warnings[0]
+    assert "expires on 2028-11-22, in 730 days" in service.plan(estate.cluster(), named, HardwareCheck()).warnings[0]
     service.sign(estate.cluster(), named)
-    assert "expires on 2026-12-23, in 30 days" in service.plan_submit(estate.cluster()).warnings[0]
+    assert "expires on 2028-11-22, in 730 days" in service.plan_submit(estate.cluster()).warnings[0]
 
 
 def test_a_certificate_from_an_offline_ca_is_accepted(tmp_path: Path) -> None:
