@@ -10,12 +10,17 @@ import subprocess
 import sys
 import time
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 from urllib.parse import quote
 from urllib.request import urlopen
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from support.forked_runs import hsmctl, require, shell
+from support.initialization import certificates
 from support.judges import rule_mismatches
 from support.lab.rehearsal import rehearsal
 
@@ -75,6 +80,17 @@ def follow(page, heading):
             shell(line)
 
 
+def age_the_stored_certificate():
+    """Replace it by the same one in the last third of its life, before which it raises no alert."""
+    issued = x509.load_pem_x509_certificate(Path("issued.crt").read_bytes())
+    now = datetime.now(UTC)
+    aged = certificates.certificate(issued.subject, issued.public_key(), issued.issuer, now, ca=False, days=(-88, 2))
+    names = issued.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    ca_key = load_pem_private_key(Path("test-ca.key").read_bytes(), None)
+    Path("aged.crt").write_text(certificates.pem(aged.add_extension(names, critical=False).sign(ca_key, SHA256())))
+    hsmctl("key cert import aged.crt --key www-2027 --replace")
+
+
 def give_app1_a_certificate_for_three_days():
     new_certificate = "openssl req -x509 -newkey rsa:2048 -nodes"
     shell(f"{new_certificate} -keyout clients-ca.key -out clients-ca.pem -subj /CN=clients -days 3650")
@@ -101,6 +117,7 @@ def test_an_alert_names_each_certificate_and_clears_after_its_renewal():
     require("prometheus", "prometheus")
     with rehearsal():
         follow("key-tasks", "A TLS key with a CSR")
+        age_the_stored_certificate()
         give_app1_a_certificate_for_three_days()
         hsmctl("metrics rules --out rules.yml")
         Path("at-once.yml").write_text(re.sub(r"for: \w+", "for: 0s", Path("rules.yml").read_text()))
