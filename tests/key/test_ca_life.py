@@ -90,6 +90,7 @@ def check(walk: CaWalk, steps: int) -> None:
     print(f"\n{len(tally.wrong)} wrong; right: {dict(tally.outcomes)}")  # noqa: T201
     assert not tally.wrong, "\n".join(tally.wrong)
     assert tally.outcomes["harmless"]
+    assert tally.outcomes["refused"]
     assert tally.outcomes["warned"]
 
 
@@ -115,4 +116,4 @@ def test_keytool_and_curl_agree(world):
     require("keytool", "default-jdk")
     require("curl", "curl")
     world.clock.sleep((datetime.now(UTC) - world.clock.now()).total_seconds())  # curl has no other time
-    check(WalkWithApplications(world, 5), 12)
+    check(WalkWithApplications(world, 5), 20)
