@@ -13,10 +13,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from slow.scratch_host import on_scratch_host
+from slow.scratch_host import on_scratch_host, succeeds
 from support import fork_server
 from support.forked_runs import ANY, CLIENT, data, hsmctl, own_lab, require, shell
 from support.host import sshd
+from support.unavailable import Unavailable
 
 from hsmctl.agent import one_hsm
 
@@ -37,6 +38,8 @@ def lab_with_user(options: str) -> Iterator[list[str]]:
         shell(f"""useradd -p '*' -d / alice && rm -rf {HOME} && cp -r {CLIENT} {HOME} && cd {HOME} &&
             sed -i 's|{folder / CLIENT}|{HOME}|' bin/* etc/*.cfg && chmod -R go+rX . &&
             sed -i 's|{os.environ[fork_server.VARIABLE]}|{sys.executable}|' bin/*""")
+        if not succeeds(f"setpriv --reuid alice env {sys.executable} -c 'import hsmctl'"):
+            raise Unavailable("other users cannot read the checkout or its Python; move both out of a private home")
         with sshd.running(sshd.prepared(folder / "sshd")) as server:
             with Path("lab/client/ssh_config").open("a") as file:
                 file.write(server.client_config("own"))
