@@ -38,8 +38,24 @@ def names() -> Iterator[Mapping[str, str]]:
         }
 
 
+@pytest.fixture(scope="module")
+def play_until(names: Mapping[str, str]) -> Callable[[str], None]:
+    """Plays each weakness once, up to the given one. They build on each other, also if only some were chosen."""
+    waiting = list(WEAKNESSES)
+
+    def play(last_case: str) -> None:
+        while last_case in waiting:
+            make_and_fix(waiting.pop(0), names)
+
+    return play
+
+
 @pytest.mark.parametrize("case", WEAKNESSES)
-def test_a_weakness_is_found_and_its_fix_works(case: str, names: Mapping[str, str]) -> None:
+def test_a_weakness_is_found_and_its_fix_works(case: str, play_until: Callable[[str], None]) -> None:
+    play_until(case)
+
+
+def make_and_fix(case: str, names: Mapping[str, str]) -> None:
     rule, weakness, ran = case.split()[0], WEAKNESSES[case], set()
     if case == "US-05":  # earlier cases may have added HSMs; users change only through a client that knows all
         ended = hsmctl("client fix app1", (0, 5), operator=Operator({}, confirms=True))
@@ -60,7 +76,8 @@ def test_a_weakness_is_found_and_its_fix_works(case: str, names: Mapping[str, st
 
 
 @pytest.mark.parametrize("rule", UNMADE)
-def test_the_other_commands_run(rule: str, names: Mapping[str, str]) -> None:
+def test_the_other_commands_run(rule: str, names: Mapping[str, str], play_until: Callable[[str], None]) -> None:
+    play_until("LG-01 none")  # which creates the trail
     run(filled(UNMADE[rule], names), (0, 1))
 
 
