@@ -1,5 +1,8 @@
 """From the alarm to a healthy cluster in at most three pasted commands and 350 words, without an override.
 
+A dead HSM takes two such rounds: its repair keeps it, and once AWS has replaced it, the bought HSM is removed. Beside a
+key store, only an override repairs a missing key; `test_journeys_to_green.py` gives it.
+
 With -s, the figures are printed.
 """
 
@@ -19,22 +22,24 @@ LABS = {
     "busy": "--hsms 3 --workload --key-changes 600 --copy-time 1s",
     "hardened": "--hsms 3 --hardened",
 }
+KEPT = "is kept beside its replacement"
 _CONTROL = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r")
 _DECODED = "--profile prod --output text | base64 -d"
 
 
-def paste_until_healthy(lab: AdvisedLab, line: str) -> list[str]:
-    """Return the outputs of the alarm and of each first next step."""
+def paste_steps(lab: AdvisedLab, line: str) -> list[str]:
+    """Return the outputs of the alarm and of each first next step, until all is healthy or a failed HSM is kept."""
     outputs = []
     while True:
         ended = lab.run(line)
         outputs.append(_CONTROL.sub("", ended.text))
-        if ended.code == 0 and line.startswith("hsmctl status"):
+        if (ended.code == 0 and line.startswith("hsmctl status")) or (ended.code == 6 and KEPT in outputs[-1]):
             return outputs
         next_step = re.search(r"next: (hsmctl .*)", outputs[-1])
         assert next_step, "".join(outputs)
         assert len(outputs) <= 3, "".join(outputs)
         line = next_step[1]
+        assert "--allow-" not in line
 
 
 def encrypt_with_kms() -> None:
@@ -55,23 +60,29 @@ def test_a_missing_key_and_then_a_dead_hsm(kind, monkeypatch):
         if kind == "busy":
             hsmctl(f"config set passwords.batch_cu file:{lab.files.secret('batch_cu')}")
         hsm_ids = hsmctl("hsm list -o name").text.split()
-        for fault, options, alarm in (
+        faults = [
             ("key-missing", {"hsm": hsm_ids[0], "key": "db-kek-000"}, "hsmctl sync check"),
             ("node-down", {"hsm": hsm_ids[1]}, "hsmctl status"),
-        ):
-            lab.skip(20 * 60)
-            lab.run("hsmctl sync check")
+            ("hsm-replaced", {"hsm": hsm_ids[1]}, "hsmctl status"),
+        ]
+        if kind == "key store":
+            del faults[0]
+        for fault, options, alarm in faults:
+            if fault != "hsm-replaced":
+                lab.skip(20 * 60)
+                lab.run("hsmctl sync check")
             lab.inject(fault, **options)
             lab.skip(5 * 60)
-            outputs = paste_until_healthy(lab, alarm)
+            outputs = paste_steps(lab, alarm)
             text = "".join(outputs)
             print(f"{text}{kind}, {fault}: {len(outputs) - 1} commands, {len(text.split())} words")  # noqa: T201
-            assert "--allow-" not in text
+            assert (KEPT in text) is (fault == "node-down")
+            assert {*re.findall(r"--allow-[\w-]+", text)} == ({"--allow-last-copy"} if KEPT in text else set())
             before_pending_notes = text.partition("pending change")[0]  # one for each key that is on its way
             assert len(before_pending_notes.split()) <= 350
         remaining_ids = hsmctl("hsm list -o name").text.split()
         assert len(remaining_ids) == len(hsm_ids)
-        assert not {*remaining_ids} & {*hsm_ids[:2]}
+        assert not {*remaining_ids} & {options["hsm"] for _, options, _ in faults}
         if kind == "key store":
             opened = shell(f"aws kms decrypt --ciphertext-blob fileb://sealed --query Plaintext {_DECODED}")
             assert opened.stdout == "an invoice"
