@@ -56,9 +56,9 @@ BUGS = {
         "missing_key",
     ),
     "the guard passes a last copy": Bug(
-        "sync/rules/removing/decision.py",
-        "        if len(self.staying_ids) <= self.life.unnamed_count and not self.gains_hsm:",
-        "        return\n        if False:",
+        "sync/removing/last_copy_search.py",
+        "copies = tuple(dict.fromkeys((*self.decision.copies_at_risk(self._began), *unproven)))",
+        "copies = ()",
         LOST_KEYS,
         "deletion",
     ),
