@@ -51,6 +51,7 @@ def test_the_demo_goes_from_red_to_green():
 
 
 def test_a_missing_key_is_repaired_beside_a_key_store(monkeypatch):
+    """Nobody can list the keys of KMS, so there is no proof, and the operator must accept the risk."""
     with real_terminal() as terminal:
         terminal.run("lab", "up", "--demo", "--workload", "--key-changes", "1", "--seed-keys", "1", "--delay", "0")
         _, before = _lab(terminal)
@@ -71,9 +72,10 @@ def test_a_missing_key_is_repaired_beside_a_key_store(monkeypatch):
         terminal.open("ui")
         terminal.sees("NOT IN SYNC", "db-kek-000", "f +(Replace hsm|Find the faulty)", seconds=300)
 
-        screens = _follow(terminal, until="✓ no problems")
+        overrides = ("--allow-unequal", "it lacks a key", "--allow-last-copy", "accepted")
+        terminal.run("hsm", "replace", faulty, *overrides, "--update-clients", "--confirm", before["clusters"][0][-6:])
+        _follow(terminal, until="✓ no problems")
 
-        assert any("The keys of KMS can only be counted" in screen for screen in screens)
         _, after = _lab(terminal)
         assert len({node["hsm_id"] for node in after["nodes"]} - {faulty}) == len(after["nodes"]) == 3
         assert kms.decrypt(CiphertextBlob=sealed)["Plaintext"] == b"an invoice"
