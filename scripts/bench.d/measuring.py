@@ -63,8 +63,9 @@ def show_growth(what: str, size: float, small: Cost, large: Cost) -> None:
 
 
 class ScratchLab:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, program: str = HSMCTL) -> None:
         self.folder, self.home = folder, folder / "lab"
+        self.program = program
         self.env = {"HSMCTL_LAB_HOME": str(self.home), "HSMCTL_STATE_HOME": f"{folder}/state", "HSMCTL_CONTEXT": "lab"}
         self.clusters: list[str] = []
         self.slow_factor = "0"
@@ -104,11 +105,11 @@ class ScratchLab:
     def run(self, *words: str) -> Cost:
         """The cost of a command of hsmctl, with the CPU time of the supervisor and the HSMs."""
         before = self._cpu()
-        cost = run([HSMCTL, *words], self.env)
+        cost = run([self.program, *words], self.env)
         return cost._replace(cpu=cost.cpu + self._cpu() - before)
 
     def output(self, *words: str) -> str:
-        return subprocess.check_output([HSMCTL, *words], env=os.environ | self.env, text=True)
+        return subprocess.check_output([self.program, *words], env=os.environ | self.env, text=True)
 
     def data(self, *words: str) -> dict[str, Any]:
         return json.loads(self.output(*words, "-o", "json"))["data"]
@@ -121,10 +122,11 @@ class ScratchLab:
 
 
 @contextmanager
-def scratch_lab() -> Iterator[ScratchLab]:
+def scratch_lab(program: str = HSMCTL) -> Iterator[ScratchLab]:
+    """A release works only with a lab that it has started, so another release needs its own."""
     with tempfile.TemporaryDirectory(prefix="hsmctl-bench-") as folder:
-        lab = ScratchLab(Path(folder))
+        lab = ScratchLab(Path(folder), program)
         try:
             yield lab
         finally:
-            run([HSMCTL, "lab", "reset", "--yes"], lab.env)
+            run([program, "lab", "reset", "--yes"], lab.env)

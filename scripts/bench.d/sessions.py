@@ -11,6 +11,7 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import ExitStack
 
 from measuring import HSMCTL, Cost, ScratchLab, median, run, scratch_lab, show
 
@@ -25,28 +26,29 @@ exec ssh -T -F {folder}/lab/client/ssh_config "$@"
 
 def main() -> None:
     programs = dict(zip(("", ", the other"), (HSMCTL, *map(os.path.abspath, sys.argv[1:])), strict=False))
-    with scratch_lab() as lab:
-        lab.up(hsms=3, clients=2, seed_keys=2, delay=0)
-        lab.use_ordinary_context()
-        lab.run("key", "generate", "ec", "--label", "signer", "--for", "sign")
-        use_exec(lab)
-        message = lab.folder / "message"
-        message.write_text("release")
+    with ExitStack() as stack:
+        labs = {suffix: stack.enter_context(scratch_lab(program)) for suffix, program in programs.items()}
+        for lab in labs.values():
+            lab.up(hsms=3, clients=2, seed_keys=2, delay=0)
+            lab.use_ordinary_context()
+            lab.run("key", "generate", "ec", "--label", "signer", "--for", "sign")
+            use_exec(lab)
         print(f"each session takes {START_SECONDS} s to start (goal: a check opens at most 2 to a host)")
         for what, words in {
             "sync check": ["sync", "check"],
             "--via each-hsm": ["sync", "check", "--via", "each-hsm"],
-            "key sign": ["key", "sign", "signer", message, "--out", "-"],
+            "key sign": ["key", "sign", "signer", __file__, "--out", "-"],
             "net probe": ["net", "probe"],
         }.items():
-            rounds = [[measure(lab, [program, *words]) for program in programs.values()] for _ in range(ROUNDS)]
-            for suffix, runs in zip(programs, zip(*rounds, strict=True), strict=True):
+            rounds = [[measure(lab, words) for lab in labs.values()] for _ in range(ROUNDS)]
+            for suffix, runs in zip(labs, zip(*rounds, strict=True), strict=True):
                 report(what + suffix, runs)
-        for suffix, program in programs.items():
+        for suffix, lab in labs.items():
             hsm = lab.output("hsm", "list", "-o", "name").split()[0]
-            run([HSMCTL, "lab", "fault", "inject", "node-down", "--hsm", hsm], lab.env)
+            lab.output("lab", "fault", "inject", "node-down", "--hsm", hsm)
             words = ["hsm", "replace", hsm, "--repair", "--update-clients", "--confirm", lab.clusters[0][-6:]]
-            report("a repair" + suffix, [measure(lab, [program, *words])])
+            words += ["--allow-last-copy", "benchmark"]  # or the dead HSM would be kept
+            report("a repair" + suffix, [measure(lab, words)])
 
 
 def use_exec(lab: ScratchLab) -> None:
@@ -59,11 +61,11 @@ def use_exec(lab: ScratchLab) -> None:
     )
 
 
-def measure(lab: ScratchLab, command: list[object]) -> tuple[Cost, Counter[str]]:
+def measure(lab: ScratchLab, words: list[str]) -> tuple[Cost, Counter[str]]:
     """The cost of a command, and its sessions by host."""
     log = lab.folder / "sessions"
     log.write_text("")
-    return run(command, lab.fresh_runner()), Counter(sorted(log.read_text().split()))
+    return run([lab.program, *words], lab.fresh_runner()), Counter(sorted(log.read_text().split()))
 
 
 def report(what: str, runs: Sequence[tuple[Cost, Counter[str]]]) -> None:
