@@ -97,6 +97,7 @@ def test_no_false_alarm_then_a_lost_key_from_the_alarm_to_a_passed_check(scale):
                 break
         check = lost["next_steps"][-1]
         assert faulty not in data("hsm list", "[].hsm_id")
+        hsmctl(f"config set passwords.batch_cu file:{Path('lab/secrets/batch_cu').absolute()}")  # or it exits with 6
         assert any(follow(check, PASSED_OR_WARNING).code == 0 for _ in rounds(300, pause=5))
         log.info("%d checks without a false alarm; then %.0f s with the loss", quiet_checks, passed)
 
