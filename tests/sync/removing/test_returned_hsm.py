@@ -17,8 +17,8 @@ REPLACE_NO_OTHER = "Replace no other HSM"
 
 
 @contextmanager
-def kept_hsm():
-    with site_of(SHAPES["key store"]) as site:
+def kept_hsm(shape="key store"):
+    with site_of(SHAPES[shape]) as site:
         site.run("sync check orders")
         site.cluster.set_dead(site.faulty, is_dead=True)
         site.wait(12 * MINUTE)
@@ -108,3 +108,9 @@ def test_counts_that_cannot_be_read_do_not_clear_it():
         status = checked_status(site)
         assert "its earlier key counts cannot be read" in status
         assert "hsmctl hsm remove" not in status
+
+
+def test_where_every_key_is_listed_the_repair_is_finished_without_those_counts():
+    with kept_hsm("2 AZs") as site:
+        site.cloud.obstacles.add("old metrics denied")
+        assert f"hsmctl hsm replace {site.faulty} --repair" in status_after_return(site)
