@@ -33,6 +33,7 @@ def aws_replaces_an_hsm(year):
 
 def an_hsm_dies_and_its_repair_is_abandoned(year):
     _incident(year, Habit(comes_after=15 * MINUTE, abandons=True), faults.dead_hsm, recovery_minutes=25)
+    year.later(50 * MINUTE, year.monitors.stir)  # the fault is over, and the bought HSM is still there
 
 
 def a_host_is_mended_by_hand(year):
