@@ -9,9 +9,9 @@ import sqlite3
 import sys
 import threading
 from bisect import bisect_left, bisect_right
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from copy import copy
-from functools import lru_cache
+from functools import cache, lru_cache
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -52,15 +52,23 @@ class _LastingConnection(sqlite3.Connection):
         self.rollback()
 
 
-@lru_cache(maxsize=32)
-def _lasting_connection(path, _inode, **options):
-    return sqlite3.connect(path, factory=_LastingConnection, **options)
+@contextmanager
+def _lasting_connections():
+    """Yield a `connect` that opens each file once for the main thread, and close those connections in the end."""
+    with ExitStack() as stack:
 
+        @cache
+        def lasting_connection(path, _inode, **options):
+            connection = sqlite3.connect(path, factory=_LastingConnection, **options)
+            stack.callback(sqlite3.Connection.close, connection)
+            return connection
 
-def _connect(path, **options):
-    if isinstance(path, Path) and threading.current_thread() is threading.main_thread():
-        return _lasting_connection(path, path.stat().st_ino, **options)
-    return sqlite3.connect(path, **options)
+        def connect(path, **options):
+            if isinstance(path, Path) and threading.current_thread() is threading.main_thread():
+                return lasting_connection(path, path.stat().st_ino, **options)
+            return sqlite3.connect(path, **options)
+
+        yield connect
 
 
 def _indexed_versions(objects):
@@ -79,13 +87,12 @@ def _indexed_versions(objects):
 
 @contextmanager
 def shortcuts(bucket):
-    with pytest.MonkeyPatch.context() as patch:
+    with pytest.MonkeyPatch.context() as patch, _lasting_connections() as connect:
         patch.setattr(bucket, "versions", _indexed_versions(bucket.objects))
         patch.setattr(shared_summary, "unpack_summary", _unpack_summary)
         patch.setattr(shared_history, "parse_check", _parse_check)
         for module in (shared_history, history_file):
             patch.setattr(module, "unpack_memory", _unpack_memory)
         for module in (state_copy, history_file):
-            patch.setattr(module, "sqlite3", SimpleNamespace(connect=_connect, Error=sqlite3.Error))
+            patch.setattr(module, "sqlite3", SimpleNamespace(connect=connect, Error=sqlite3.Error))
         yield
-    _lasting_connection.cache_clear()
