@@ -50,9 +50,10 @@ class Day:
         self.outcomes = []
         self.prompts = {}
         self.hsm_ids = []
+        self.faulty_id = ""
 
     def run(self, line):
-        ended = hsmctl(line.format(hsm=next(iter(self.hsm_ids), "")), ANY, operator=Typist(PASSWORDS, confirms=True))
+        ended = hsmctl(line.format(hsm=self.faulty_id), ANY, operator=Typist(PASSWORDS, confirms=True))
         before = {*self.hsm_ids}
         self.hsm_ids = data("hsm list", "[].hsm_id")
         verdict = data("sync history", "[-1].verdict") if line.startswith("sync check") else ""
@@ -61,11 +62,15 @@ class Day:
         return ended.code
 
     def repair(self, fault, line):
-        hsmctl(f"lab fault inject {fault} --hsm {self.hsm_ids[0]}")
+        self.faulty_id = self.hsm_ids[0]
+        hsmctl(f"lab fault inject {fault} --hsm {self.faulty_id}")
         if fault == "node-down":
             wait_until_unhealthy()
         alarm = self.run("sync check --via each-hsm" if fault.startswith("key-") else "sync check")
         assert alarm or line == REPLACE, fault  # a failed HSM can be only a warning
+        if fault == "node-down":  # nobody can list the keys of a dead HSM, so it is kept until the risk is accepted
+            assert self.run(line) == 6
+            line += " --allow-last-copy rehearsal"
         assert self.run(line) == 0, fault
         if line.startswith("sync repair"):
             hsmctl("sync hold release orders --reason repaired")
