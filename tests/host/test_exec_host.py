@@ -40,6 +40,8 @@ def with_only(folder: Path, *programs: str) -> closing[ExecHost]:
         ("bash",),
         ("sh", "-c"),
         ("sh", "-c", "exec /bin/bash"),
+        ("sh", "-c", "cd /tmp;/bin/sh"),
+        ("sh", "-c", "cd /tmp&&/bin/sh"),
         ("sh", "-c", 'echo Welcome; "$@" 2>&1; echo Bye; exit 0', "--"),
     ],
 )

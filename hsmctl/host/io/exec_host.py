@@ -11,6 +11,7 @@ host without python3 does each shell need a session of its own.
 from __future__ import annotations
 
 import os
+import re
 import selectors
 import shlex
 import signal
@@ -131,7 +132,8 @@ class ExecHost:
 
     def _start_multiplexer(self, deadline: float) -> MultiplexedSession | None:
         """Start the multiplexer in a session; None if the host's Python is too old or incomplete for it."""
-        shell = self._command[-1].split()[-1]  # ssh and `sh -c` take a whole command line as one word
+        # ssh and `sh -c` take a whole command line as one word.
+        shell = re.split(r"[\s;&|]", self._command[-1].rstrip())[-1]
         session = self._sessions.open_process(multiplexer_command(shell), deadline)
         if session.read_until(READY.decode(), deadline_for_answer(deadline)) is not None:
             return MultiplexedSession(session)
