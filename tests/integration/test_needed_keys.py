@@ -11,9 +11,11 @@ APPLY = f"integration apply web --product nginx --server-name a.test --key tls -
 BREAKS = ("key delete tls --pair --now unused", "key rename tls other", "key set tls id=0a0b")
 
 
-def failed_checks(world, action, cluster_id=None, key_label="", **inputs):
+def failed_checks(world, action, cluster_id=None, key_label="", *, is_redundant=False, **inputs):
     step = Step(action=action, says="", inputs=inputs, key_label=key_label)
-    plan = Plan(title="", region="", account="", made_at=NOW, cluster_id=cluster_id, steps=(step,))
+    plan = Plan(
+        title="", region="", account="", made_at=NOW, cluster_id=cluster_id, steps=(step,), is_redundant=is_redundant
+    )
     return [check.why for check in guard_services(plan, world.journal.summary).unmet]
 
 
@@ -72,6 +74,12 @@ def test_the_key_of_a_server_stays_shared_with_its_user(world, label, user, coun
     world.as_cloudhsm()
     world.do(APPLY)
     assert len(failed_checks(world, "unshare-key", CLUSTER, label, with_user=user)) == count
+
+
+def test_a_plan_that_changes_nothing_stops_no_service(world):
+    world.as_cloudhsm()
+    world.do(APPLY)
+    assert not failed_checks(world, "unshare-key", CLUSTER, "tls", is_redundant=True, with_user=USER)
 
 
 def test_a_master_key_of_oracle_is_not_deleted(world):

@@ -63,7 +63,7 @@ def guard_services(plan: Plan, read_summary: Callable[[], JournalSummary]) -> Pl
     Args:
         read_summary: Reads the journal's summary. It is called only if the plan has a risky step.
     """
-    steps = [step for step in plan.steps if step.action in _RISKY_ACTIONS]
+    steps = [step for step in plan.steps if step.action in _RISKY_ACTIONS and not plan.is_redundant]
     integrations = _integrations_in_use(read_summary().records_of(APPLIED, REMOVED, MASTER_KEY_SEEN)) if steps else []
     warnings = list[str]()
     checks: dict[str, Precondition] = {}
