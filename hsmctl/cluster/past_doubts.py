@@ -59,6 +59,15 @@ class PastDoubts(Service):
             return {hsm_id for hsm_id, doubt in doubts.items() if doubt.says}
         return set()
 
+    def reaches_back_to(self, cluster: Cluster, hsm_id: str, moment: datetime) -> bool:
+        """Return whether `find` sees a count of this HSM from before that moment; raise if none can be read."""
+        metrics = self.use(AwsMetrics)
+        since = self.clock.now() - DOUBTS_LAST
+        daily = metrics.samples(cluster.cluster_id, [hsm_id], KEY_COUNT_METRIC, DOUBTS_LAST).get(hsm_id, ())
+        first_day = max([since, *(sample.at for sample in daily[:1])])
+        counts = metrics.samples_of_day(cluster.cluster_id, [hsm_id], KEY_COUNT_METRIC, first_day).get(hsm_id, ())
+        return any(since <= sample.at < moment for sample in counts)
+
     def _judge(self, cluster: Cluster, samples: Samples, hsm_id: str, other_ids: Collection[str]) -> PastDoubt:
         judge = partial(past_doubt, samples, hsm_id, other_ids)
         if says := judge(partial(self._is_copy, cluster.cluster_id)):

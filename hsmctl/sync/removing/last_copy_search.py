@@ -29,6 +29,7 @@ from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.evidence.removal_counts import RemovalCountReader
 from hsmctl.sync.evidence.reported_risks import ReportedRisks
+from hsmctl.sync.evidence.returned_hsms import ReturnedHsms
 from hsmctl.sync.listing.owner_passwords import password_command
 from hsmctl.sync.replicas.each_hsm_check import ReadingsContradict, ReplicaCliChecks
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
@@ -196,11 +197,21 @@ class LastCopySearch:
             cleared_at = {hsm_id: all_keys_listed_at(self._observations, hsm_id) for hsm_id in other_ids}
             try:
                 doubts |= self._connection.use(PastDoubts).find(self._cluster, cleared_at, decision.staying_ids)
+                doubts |= self._doubts_beside_returned([hsm_id for hsm_id in other_ids if not doubts[hsm_id].says])
             except HsmctlError as error:
                 self._failure = self._failure or str(error)
         return {
             hsm_id: doubt for hsm_id, doubt in doubts.items() if doubt.says and (self._is_due or not doubt.awaits_logs)
         }
+
+    def _doubts_beside_returned(self, hsm_ids: Sequence[str]) -> dict[str, PastDoubt]:
+        """While a kept HSM is back and in doubt, so are these: it is no second copy of what it has missed."""
+        returned = self._connection.use(ReturnedHsms).find(self._situation)
+        if not returned:
+            return {}
+        returned_id, doubt = next(iter(returned.items()))
+        other = doubt._replace(says=f"may have a key that {returned_id} has missed: {returned_id} {doubt.says}")
+        return {hsm_id: returned.get(hsm_id, other) for hsm_id in hsm_ids}
 
     @property
     def skipped_owners(self) -> list[str]:

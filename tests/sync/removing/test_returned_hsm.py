@@ -4,7 +4,8 @@ from contextlib import contextmanager
 
 import pytest
 from support.advice.paster import Paster
-from support.model.timeline import HOUR, MINUTE
+from support.model.timeline import DAY, HOUR, MINUTE
+from support.model.true_cluster import USERS
 from support.outcomes.shapes import SHAPES, site_of
 
 from hsmctl.base.errors import ExitCode
@@ -14,17 +15,22 @@ pytestmark = pytest.mark.extended
 CONFIRM = "--confirm 4d5e6f"
 KEY_OF_KMS, OTHER_KEY_OF_KMS = "kek-5", "kek-6"
 REPLACE_NO_OTHER = "Replace no other HSM"
+TOO_OLD = "missing or too old to compare"
 
 
 @contextmanager
-def kept_hsm(shape="key store"):
+def kept_hsm(shape="key store", repaired_after=12 * MINUTE):
     with site_of(SHAPES[shape]) as site:
-        site.run("sync check orders")
-        site.cluster.set_dead(site.faulty, is_dead=True)
-        site.wait(12 * MINUTE)
-        assert site.run(f"hsm replace {site.faulty} --repair --update-clients {CONFIRM}").code == ExitCode.PARTIAL
-        site.wait(HOUR)
+        keep(site, repaired_after)
         yield site
+
+
+def keep(site, repaired_after=12 * MINUTE):
+    site.run("sync check orders")
+    site.cluster.set_dead(site.faulty, is_dead=True)
+    site.wait(repaired_after)
+    assert site.run(f"hsm replace {site.faulty} --repair --update-clients {CONFIRM}").code == ExitCode.PARTIAL
+    site.wait(HOUR)
 
 
 def change_keys(site, *deleted_labels):
@@ -114,3 +120,63 @@ def test_where_every_key_is_listed_the_repair_is_finished_without_those_counts()
     with kept_hsm("2 AZs") as site:
         site.cloud.obstacles.add("old metrics denied")
         assert f"hsmctl hsm replace {site.faulty} --repair" in status_after_return(site)
+
+
+@pytest.mark.parametrize(("days_away", "days_back"), [(0, 15), (15, 0), (10, 5)])
+def test_its_doubt_does_not_lapse_with_the_counts(days_away, days_back):
+    with kept_hsm() as site:
+        *_, bought_id = site.cluster.hsms
+        site.wait(days_away * DAY)
+        change_keys(site, KEY_OF_KMS)
+        status_after_return(site)
+        site.wait(days_back * DAY)
+        status = checked_status(site)
+        assert TOO_OLD in status
+        assert f"Keep {bought_id} until" in status
+        assert "hsmctl hsm remove" not in status
+        for hsm_id in (bought_id, site.faulty):
+            refused = site.run(f"hsm remove {hsm_id} --update-clients {CONFIRM}")
+            assert TOO_OLD in refused.err
+            assert ("may have a key that" in refused.err) == (hsm_id == bought_id)
+        assert len(site.cluster.hsms) == 3
+
+
+def test_a_late_repair_does_not_hide_when_it_left():
+    with kept_hsm(repaired_after=10 * DAY) as site:
+        assert "hsmctl hsm remove" in status_after_return(site)
+        site.wait(5 * DAY)
+        assert TOO_OLD in checked_status(site)
+
+
+def test_an_hsm_that_is_younger_than_the_counts_is_judged_by_them():
+    with site_of(SHAPES["key store"]) as site:
+        site.wait(20 * DAY)
+        site.run(f"hsm replace {site.faulty} --update-clients {CONFIRM}")
+        *_, site.faulty = site.cluster.hsms
+        site.wait(HOUR)
+        keep(site)
+        assert "hsmctl hsm remove" in status_after_return(site)
+
+
+def test_a_listing_of_all_keys_ends_its_doubt_for_good():
+    with kept_hsm("2 AZs") as site:
+        *_, bought_id = site.cluster.hsms
+        site.wait(15 * DAY)
+        status_after_return(site)
+        passwords = {user: place for user, place in site.laptop.context.passwords.items() if user != USERS[-1]}
+        site.settings.update(crypto_users=USERS[1:-1], passwords=passwords, count_only_users=USERS[-1:])
+        assert site.run(f"hsm remove {bought_id} --update-clients {CONFIRM}").code == ExitCode.OK
+
+
+@pytest.mark.parametrize("line", ["cluster scale orders --to 2", "hsm remove {bought}", "hsm replace {other}"])
+def test_no_other_hsm_is_deleted_while_it_may_lack_a_key(line):
+    with kept_hsm() as site:
+        hsm_ids = [*site.cluster.hsms]
+        change_keys(site, KEY_OF_KMS)
+        status_after_return(site)
+        line = f"{line.format(bought=hsm_ids[-1], other=site.other)} --update-clients {CONFIRM}"
+        refused = site.run(line)
+        assert refused.code == ExitCode.CONFLICT
+        assert f"may have a key that {site.faulty} has missed" in refused.err
+        assert [*site.cluster.hsms] == hsm_ids
+        assert site.run(f"{line} --allow-last-copy accepted").code == ExitCode.OK

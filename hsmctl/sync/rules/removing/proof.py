@@ -5,7 +5,8 @@
     otherwise                                                                       fresh equal counts suffice
 
 An HSM is *in doubt* if it has failed, may be dead, has missed a key, is being repaired, or if the counts of the last
-two weeks say so (`cluster/rules/past_doubts.py`). Whether the listing shows each key on an HSM that stays is decided in
+two weeks say so (`cluster/rules/past_doubts.py`). While a kept HSM is back and in doubt, all others are too
+(`sync/evidence/returned_hsms.py`). Whether the listing shows each key on an HSM that stays is decided in
 `listed_copies.py`.
 """
 
