@@ -68,6 +68,14 @@ class PastDoubts(Service):
         counts = metrics.samples_of_day(cluster.cluster_id, [hsm_id], KEY_COUNT_METRIC, first_day).get(hsm_id, ())
         return any(since <= sample.at < moment for sample in counts)
 
+    def is_counted_since(self, cluster: Cluster, hsm_id: str, moment: datetime) -> bool:
+        """Return whether an HSM, also a former one, has sent a count after that moment; raise if none can be read."""
+        metrics = self.use(AwsMetrics)
+        daily = metrics.samples(cluster.cluster_id, [hsm_id], KEY_COUNT_METRIC, self.clock.now() - moment)
+        last_day = max([moment, *(sample.at for sample in daily.get(hsm_id, ()))])
+        counts = metrics.samples_of_day(cluster.cluster_id, [hsm_id], KEY_COUNT_METRIC, last_day).get(hsm_id, ())
+        return any(sample.at > moment for sample in counts)
+
     def _judge(self, cluster: Cluster, samples: Samples, hsm_id: str, other_ids: Collection[str]) -> PastDoubt:
         judge = partial(past_doubt, samples, hsm_id, other_ids)
         if says := judge(partial(self._is_copy, cluster.cluster_id)):

@@ -180,3 +180,56 @@ def test_no_other_hsm_is_deleted_while_it_may_lack_a_key(line):
         assert f"may have a key that {site.faulty} has missed" in refused.err
         assert [*site.cluster.hsms] == hsm_ids
         assert site.run(f"{line} --allow-last-copy accepted").code == ExitCode.OK
+
+
+@pytest.mark.parametrize("has_returned", [True, False])
+def test_its_doubt_passes_to_the_hsm_with_which_aws_replaces_it(has_returned):
+    with kept_hsm() as site:
+        *_, bought_id = site.cluster.hsms
+        change_keys(site, KEY_OF_KMS)
+        if has_returned:
+            status_after_return(site)
+        site.cloud.begin_replacement(site.cluster.cluster_id, site.faulty)
+        site.wait(HOUR)
+        checked_status(site)
+        site.wait(15 * DAY)
+        assert (f"may be a copy of {site.faulty}" in checked_status(site)) == has_returned
+        removal = site.run(f"hsm remove {bought_id} --update-clients {CONFIRM}")
+        assert removal.code == (ExitCode.CONFLICT if has_returned else ExitCode.OK)
+
+
+def test_a_repair_that_was_finished_long_ago_raises_no_doubt():
+    with kept_hsm() as site:
+        status_after_return(site)
+        Paster(site.run, site.wait, "4d5e6f").follow_to_green(site.run("status orders"))
+        site.wait(20 * DAY)
+        keep(site)
+        assert "hsmctl hsm remove" in status_after_return(site)
+
+
+def test_the_new_hsm_of_a_later_replacement_revives_no_doubt():
+    with kept_hsm() as site:
+        *_, bought_id = site.cluster.hsms
+        site.cluster.set_dead(site.faulty, is_dead=False)
+        site.wait(HOUR)
+        site.run(f"hsm add orders --update-clients {CONFIRM}")
+        site.wait(HOUR)
+        assert site.run(f"hsm remove {site.other} --update-clients {CONFIRM}").code == ExitCode.OK
+        site.wait(15 * DAY)
+        assert "too many" not in checked_status(site)
+        assert site.run(f"hsm replace {bought_id} --update-clients {CONFIRM}").code == ExitCode.OK
+
+
+def test_no_hsm_too_many_is_to_go_while_it_is_in_doubt():
+    with kept_hsm() as site:
+        change_keys(site, KEY_OF_KMS)
+        status_after_return(site)
+        site.cluster.set_dead(site.other, is_dead=True)
+        site.wait(12 * MINUTE)
+        assert site.run(f"hsm replace {site.other} --repair --update-clients {CONFIRM}").code == ExitCode.PARTIAL
+        *_, second_bought_id = site.cluster.hsms
+        site.cloud.begin_replacement(site.cluster.cluster_id, site.other)
+        site.wait(HOUR)
+        status = checked_status(site)
+        assert f"Keep {second_bought_id} until" in status
+        assert "hsmctl hsm remove" not in status

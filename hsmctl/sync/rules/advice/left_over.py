@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 
 from hsmctl.aws.cluster import Hsm
 from hsmctl.cluster.rules.safety_checks import existing_hsms
@@ -17,6 +18,7 @@ class LeftOver:
     """An HSM too many."""
 
     hsm: Hsm
+    ordered_at: datetime
     faulty_id: str
     """The HSM for which it was bought."""
     successor: Hsm
@@ -50,6 +52,7 @@ def left_over_hsms(situation: Situation, reporting: Sequence[Hsm] = ()) -> Itera
         if successor and bought and size > _ordered_size(purchase, situation):
             yield LeftOver(
                 hsm=bought,
+                ordered_at=purchase.began,
                 faulty_id=purchase.faulty_id,
                 successor=successor,
                 is_of_repair=bool(purchase.replaces),
@@ -57,11 +60,15 @@ def left_over_hsms(situation: Situation, reporting: Sequence[Hsm] = ()) -> Itera
             )
 
 
+def left_overs_of_kept(situation: Situation) -> list[LeftOver]:
+    """Return the needless HSMs of the repairs that have kept their faulty one."""
+    left_overs = left_over_hsms(situation, situation.remaining_hsms(()))
+    return [left_over for left_over in left_overs if left_over.faulty_id in situation.actions.kept_at]
+
+
 def returned_hsm_ids(situation: Situation) -> list[str]:
     """Return the HSMs that a repair has kept, and that work again beside the HSM that it has bought."""
-    left_overs = left_over_hsms(situation, situation.remaining_hsms(()))
-    back_ids = (left_over.faulty_id for left_over in left_overs if left_over.is_faulty_hsm_back)
-    return [hsm_id for hsm_id in back_ids if hsm_id in situation.actions.kept_at]
+    return [left_over.faulty_id for left_over in left_overs_of_kept(situation) if left_over.is_faulty_hsm_back]
 
 
 def _has_taken_place(purchase: Purchase, situation: Situation) -> bool:
@@ -71,7 +78,7 @@ def _has_taken_place(purchase: Purchase, situation: Situation) -> bool:
 
 
 def _ordered_size(purchase: Purchase, situation: Situation) -> int:
-    """Return the size before the fault, plus later additions and the HSMs for faulty ones that are still there."""
+    """Return the size before the fault, plus later additions and the HSMs whose old one is still there."""
     purchases = situation.purchases
     present_ids = {hsm.hsm_id for hsm in existing_hsms(situation.cluster)}
     original_ids = {line_id for hsm_id in purchase.original for line_id in situation.roster.line_of(hsm_id)}
@@ -84,6 +91,7 @@ def _ordered_size(purchase: Purchase, situation: Situation) -> int:
     added = sum(other.enlarges and not other.faulty_id for other in later)
     kept = (other for other in (*unfinished, *later) if other.hsm_id not in situation.actions.deleted_ids)
     still_needed = sum(other.faulty_id in present_ids for other in kept)
+    still_needed += sum(not (other.faulty_id or present_ids.isdisjoint(other.leaving)) for other in later)
     places = {situation.roster.line_of(hsm_id)[-1] for hsm_id in purchase.original}
     return len(places) - len(unfinished) + added + still_needed - _removal_count(purchase, situation, added)
 

@@ -768,12 +768,12 @@ def waiting_advice(failed: Hsm, situation: Situation) -> str:
 
 
 def left_over_steps(left_over: LeftOver, situation: Situation) -> Steps:
-    """Return the deletion of a needless HSM, after a listing if the HSM that is back may lack one of its keys."""
+    """Return the deletion of a needless HSM, after a listing if an HSM that is back may lack one of its keys."""
     deletion = _left_over_deletion(left_over, situation)
-    doubt = situation.doubts_of_returned.get(left_over.faulty_id)
-    if not doubt or situation.lists_every_owner:
+    if not situation.doubts_of_returned or situation.lists_every_owner:
         return (deletion,)
-    risk = f"{left_over.faulty_id} {doubt}, so it may lack a key. Keep {left_over.hsm.hsm_id} until that is ruled out"
+    returned_id, doubt = next(iter(situation.doubts_of_returned.items()))
+    risk = f"{returned_id} {doubt}, so it may lack a key. Keep {left_over.hsm.hsm_id} until that is ruled out"
     return _mark_due(_step_to_list(situation, risk), deletion)
 
 
