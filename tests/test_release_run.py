@@ -173,6 +173,19 @@ def test_a_part_is_not_called_the_whole(project, choice):
     assert "Only a part of the sample was chosen." in release(project, choice).text
 
 
+def test_the_projects_own_options_choose_no_part(project):
+    (project / "pytest.ini").write_text("[pytest]\naddopts = --import-mode=importlib --strict-markers -ra\n")
+    assert PASSED in release(project).text
+
+
+def test_the_snapshot_of_a_test_outside_the_sample_does_not_fail_it(project):
+    (project / "test_picture.py").write_text("def test_picture(snapshot):\n    assert snapshot == 1\n")
+    update = [sys.executable, "-m", "pytest", "-psyrupy", "--snapshot-update", "test_picture.py"]
+    subprocess.run(update, cwd=project, env=ENVIRONMENT, check=True, capture_output=True)
+    run = release(project, "-psyrupy")
+    assert (run.code, PASSED in run.text) == (0, True), run.text
+
+
 def test_a_run_that_only_sets_up_passes_nothing(project):
     assert "3 not run" in release(project, "--setup-only").text
 

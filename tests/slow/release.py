@@ -16,7 +16,7 @@ SCALE = 0.1
 SHARE = 0.05
 """The share of a test's cases that is drawn, rounded up, unless its mark `release` gives another."""
 PASSED_EARLIER = "passed earlier"
-_CHOICES = ("file_or_dir", "keyword", "deselect", "ignore", "ignore_glob", "lf", "stepwise", "override_ini")
+_CHOICES = ("file_or_dir", "keyword", "deselect", "ignore", "ignore_glob", "lf", "stepwise")
 """The options of pytest that can leave tests out."""
 _RECORD = pytest.StashKey[Record]()
 
@@ -45,12 +45,17 @@ def _record_path(config: pytest.Config) -> Path:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config, items):
-    """Draw before `-k` chooses, so that a part of the sample has the same cases as the whole."""
-    if config.option.release:
-        sample = _sample(items, config.option.seed)
-        config.hook.pytest_deselected(items=[item for item in items if item not in sample])
-        items[:] = [item for item in items if item in sample]
-    return (yield)
+    """Draw before `-k` chooses, so that a part of the sample has the same cases as the whole.
+
+    The others are left out last: syrupy fails a run for the snapshots of tests that it has never seen.
+    """
+    if not config.option.release:
+        return (yield)
+    sample = _sample(items, config.option.seed)
+    result = yield
+    config.hook.pytest_deselected(items=[item for item in items if item not in sample])
+    items[:] = [item for item in items if item in sample]
+    return result
 
 
 def _sample(items: Sequence[pytest.Item], seed: int) -> set[pytest.Item]:
@@ -152,7 +157,7 @@ class _Run:
             yield f"Failed first, and passed when repeated: {test}"
         if obstacle := self._obstacle():
             yield f"NOT PASSED: {obstacle}."
-        elif any(self._config.getoption(name, None) for name in _CHOICES):
+        elif _can_leave_tests_out(self._config):
             yield "Only a part of the sample was chosen. scripts/test --release runs the rest."
         else:
             verdict = "The whole sample has passed"
@@ -161,6 +166,12 @@ class _Run:
             if repeated:
                 verdict += f", but {len(repeated)} only when repeated: find out why"
             yield f"{verdict}."
+
+
+def _can_leave_tests_out(config: pytest.Config) -> bool:
+    """`--strict-markers` and its like are overrides too, but they choose nothing."""
+    has_override = any(not setting.startswith("strict") for setting in config.option.override_ini or ())
+    return has_override or any(config.getoption(name, None) for name in _CHOICES)
 
 
 def _outcome(phases: Sequence[pytest.TestReport]) -> str:
