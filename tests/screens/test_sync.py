@@ -10,7 +10,8 @@ from pathlib import Path
 from threading import Event
 
 import pytest
-from support.screens.stage import NEVER, opened, staged
+from support.screens.stage import NEVER, PATIENCE, opened, staged
+from support.state.memory_history import MemoryHistory
 from support.world import CLUSTER, HSMS, FakeToken, FakeTokens, World, aes, hsm, seed_keys, three_hsms
 from support.world_faults import FAULTS, healthy
 
@@ -173,6 +174,33 @@ async def test_checks_before_are_told_replica_by_replica() -> None:
         await stage.press("down")
         await stage.sees_line(f"02 × {HSMS[1]}", "▁██")
         await stage.sees_line(f"01 ✓ {HSMS[0]}", "▁▁▁")
+
+
+class SlowHistory(MemoryHistory):
+    """A history that stores a check only while `is_free` is set."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.is_free = Event()
+        self.is_free.set()
+
+    def record(self, check, keys) -> None:
+        self.is_free.wait(PATIENCE)
+        super().record(check, keys)
+
+
+async def test_a_check_that_is_stored_late_is_among_the_checks_before() -> None:
+    world = World()
+    world.history = SlowHistory()
+    async with opened(world, size=(120, 40)) as stage:
+        await stage.press("s")
+        world.tokens.held[HSMS[1]].pop(3)
+        world.clock.sleep(60)
+        world.history.is_free.clear()
+        await stage.pilot.press("c")
+        await stage.sees_line("× db-kek-003", "missing")
+        world.history.is_free.set()
+        await stage.sees_line(f"02 × {HSMS[1]}", "▁█")
 
 
 async def test_a_cluster_is_held_and_released_with_a_reason(tmp_path: Path) -> None:

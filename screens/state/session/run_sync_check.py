@@ -117,7 +117,8 @@ def _with_result(connection: Connection, check: SyncCheck, result: Report | Sync
     if result.each_hsm_of:
         check = replace(check, replicas=tuple(result.replicas), coverage=None, not_read=None, through_host=True)
         return _with_result(connection, check, result.report)
-    return check
+    # The report was shown before this check was stored.
+    return replace(check, past=past_checks(connection, history_scope(result.report)))
 
 
 def past_checks(connection: Connection, scope_name: str) -> tuple[PastCheck, ...]:
