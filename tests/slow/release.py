@@ -47,14 +47,15 @@ def _record_path(config: pytest.Config) -> Path:
 def pytest_collection_modifyitems(config, items):
     """Draw before `-k` chooses, so that a part of the sample has the same cases as the whole.
 
-    The others are left out last: syrupy fails a run for the snapshots of tests that it has never seen.
+    The others are left out last: syrupy fails a run for the snapshots of tests that it has never seen. Meanwhile
+    pytest-xdist 3.8 renames the tests of a group, which changes their hash.
     """
     if not config.option.release:
         return (yield)
-    sample = _sample(items, config.option.seed)
+    drawn = {id(item) for item in _sample(items, config.option.seed)}
     result = yield
-    config.hook.pytest_deselected(items=[item for item in items if item not in sample])
-    items[:] = [item for item in items if item in sample]
+    config.hook.pytest_deselected(items=[item for item in items if id(item) not in drawn])
+    items[:] = [item for item in items if id(item) in drawn]
     return result
 
 
