@@ -12,7 +12,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.metrics import Sample, Samples
 from hsmctl.base.errors import HsmctlError
 from hsmctl.cluster.io.audit_log import AwsAuditLog
-from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.cluster.io.metrics import LONGEST_RETENTION, AwsMetrics
 from hsmctl.cluster.rules.audit_log import CREATES
 from hsmctl.cluster.rules.count_gaps import FRESH
 from hsmctl.cluster.rules.log_search import LogSearch
@@ -69,7 +69,9 @@ class PastDoubts(Service):
         return any(since <= sample.at < moment for sample in counts)
 
     def is_counted_since(self, cluster: Cluster, hsm_id: str, moment: datetime) -> bool:
-        """Return whether an HSM, also a former one, has sent a count after that moment; raise if none can be read."""
+        """Return whether an HSM, also a former one, may have sent a count since then; raise if none can be read."""
+        if self.clock.now() - moment > LONGEST_RETENTION:
+            return True
         metrics = self.use(AwsMetrics)
         daily = metrics.samples(cluster.cluster_id, [hsm_id], KEY_COUNT_METRIC, self.clock.now() - moment)
         last_day = max([moment, *(sample.at for sample in daily.get(hsm_id, ()))])

@@ -37,7 +37,7 @@ class ReturnedHsms(Service):
                 continue
             if left_over.is_faulty_hsm_back:
                 doubts[kept_id] = PastDoubt(_UNSEEN_ABSENCE)
-            elif past.is_counted_since(cluster, kept_id, situation.actions.kept_at[kept_id]):
+            elif past.is_counted_since(cluster, kept_id, left_over.bought_at):
                 doubts[present_id] = PastDoubt(f"may be a copy of {kept_id}, which {_UNSEEN_ABSENCE}")
         return {hsm_id: doubt for hsm_id, doubt in doubts.items() if doubt.says}
 

@@ -198,6 +198,27 @@ def test_its_doubt_passes_to_the_hsm_with_which_aws_replaces_it(has_returned):
         assert removal.code == (ExitCode.CONFLICT if has_returned else ExitCode.OK)
 
 
+def test_a_second_repair_does_not_hide_that_it_was_back():
+    with kept_hsm() as site:
+        change_keys(site, KEY_OF_KMS)
+        status_after_return(site)
+        keep(site)
+        site.cloud.begin_replacement(site.cluster.cluster_id, site.faulty)
+        site.wait(HOUR)
+        checked_status(site)
+        site.wait(15 * DAY)
+        assert f"may be a copy of {site.faulty}" in checked_status(site)
+
+
+def test_it_may_have_been_back_once_cloudwatch_has_dropped_the_counts_of_that_time():
+    with kept_hsm() as site:
+        site.cloud.begin_replacement(site.cluster.cluster_id, site.faulty)
+        site.wait(HOUR)
+        checked_status(site)
+        site.wait(456 * DAY)
+        assert f"may be a copy of {site.faulty}" in checked_status(site)
+
+
 def test_a_repair_that_was_finished_long_ago_raises_no_doubt():
     with kept_hsm() as site:
         status_after_return(site)

@@ -19,6 +19,7 @@ class LeftOver:
 
     hsm: Hsm
     ordered_at: datetime
+    bought_at: datetime
     faulty_id: str
     """The HSM for which it was bought."""
     successor: Hsm
@@ -53,6 +54,7 @@ def left_over_hsms(situation: Situation, reporting: Sequence[Hsm] = ()) -> Itera
             yield LeftOver(
                 hsm=bought,
                 ordered_at=purchase.began,
+                bought_at=purchase.ended,
                 faulty_id=purchase.faulty_id,
                 successor=successor,
                 is_of_repair=bool(purchase.replaces),
