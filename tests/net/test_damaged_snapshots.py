@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+from contextlib import suppress
 from functools import cache
 from typing import Any
 
@@ -96,26 +97,26 @@ ABSENT_MEANS_NONE = (
     ".IpRanges",
     ".TransitGatewayAttachments[].Association",
     ".VpnConnections[].VpnGatewayId",
+    ".RouteTables[].Associations[].SubnetId",  # an association can be with a gateway or a pool of addresses
+    ".ClientVpnEndpoints",  # a snapshot from before Client VPN was read
+    ".ClientVpnEndpoints[].ClientCidrBlock",  # an endpoint for IPv6 alone
+    ".ClientVpnEndpoints[].TransitGatewayConfiguration",
 )
 """Fields where null has a meaning: AWS leaves them out, or the document has a default."""
 
 
-@settings(max_examples=150, deadline=None)
-@given(name=st.sampled_from(NAMES), pick=st.integers(min_value=0))
-def test_removing_a_value_never_gives_a_better_or_blocked_verdict(name: str, pick: int) -> None:
+@pytest.mark.parametrize("name", NAMES)
+def test_removing_a_value_never_gives_a_better_or_blocked_verdict(name: str) -> None:
     document = scenario(name)
     before = explain(load(document))
-    spots = [spot for spot in _spots(document) if not spot[2].startswith(".expect")]
-    box, key, way = spots[pick % len(spots)]
-    if isinstance(box, list) or way.endswith(ABSENT_MEANS_NONE):
-        return
-    box[key] = None
-    try:
-        after = explain(load(document))
-    except UsageError:
-        return
-    for old, new in zip(before.pairs, after.pairs, strict=True):
-        assert new.verdict in (old.verdict, NetVerdict.UNKNOWN), way
+    for box, key, way in _spots(document):
+        if isinstance(box, list) or way.startswith(".expect") or way.endswith(ABSENT_MEANS_NONE):
+            continue
+        value, box[key] = box[key], None
+        with suppress(UsageError):
+            for old, new in zip(before.pairs, explain(load(document)).pairs, strict=True):
+                assert new.verdict in (old.verdict, NetVerdict.UNKNOWN), way
+        box[key] = value
 
 
 ODD = st.sampled_from(

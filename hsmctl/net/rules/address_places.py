@@ -79,9 +79,10 @@ def section_hiding_client_vpn(snapshot: Snapshot, client: Endpoint, hsm: Endpoin
     """
     if client.vpc_id or client.client_vpn:
         return ""
-    if "ClientVpnEndpoints" in snapshot.accounts.failed_sections:
+    lacks_peerings = snapshot.peerings is None or snapshot.is_incomplete("VpcPeeringConnections")
+    if "ClientVpnEndpoints" in snapshot.accounts.failed_sections or snapshot.is_incomplete("ClientVpnEndpoints"):
         section = "ClientVpnEndpoints"
-    elif snapshot.peerings is None and any(not vpn.gateway_id for vpn in _vpns_with(snapshot, client.address)):
+    elif lacks_peerings and any(not vpn.gateway_id for vpn in _vpns_with(snapshot, client.address)):
         section = "VpcPeeringConnections"
     else:
         return ""

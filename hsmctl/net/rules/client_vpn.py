@@ -14,7 +14,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Endpoint, Interface
 from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
-from hsmctl.net.rules.json_row import Row
+from hsmctl.net.rules.json_row import IncompleteRow, Row
 from hsmctl.net.rules.missing_data import not_read_finding
 
 
@@ -34,7 +34,7 @@ class AuthorizationRule(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientVpn:
-    """A Client VPN endpoint. Its subnets, routes and rules are None if they were not read."""
+    """A Client VPN endpoint. Its subnets, routes and rules are None if they were not read whole."""
 
     id: str
     state: str
@@ -44,6 +44,7 @@ class ClientVpn:
     vpc_id: str
     gateway_id: str
     group_ids: tuple[str, ...]
+    """Empty if they are unknown: an endpoint in a VPC has at least one."""
     is_split_tunnel: bool
     screens_users: bool
     """Whether a connect handler or a check of the device can refuse a user."""
@@ -55,12 +56,21 @@ class ClientVpn:
     def read(cls, row: Row, snapshot: Row) -> ClientVpn:
         """Parse a row of DescribeClientVpnEndpoints, with the endpoint's rows in the snapshot's other sections."""
         endpoint_id = row.need("ClientVpnEndpointId")
+        at_gateway = row.row("TransitGatewayConfiguration")
+        gateway_id = at_gateway.need("TransitGatewayId") if at_gateway.value else ""
+        subnet_of = Row.text if gateway_id else Row.need
 
         def details[T](section: str, state: str, parse: Callable[[Row], T]) -> tuple[T, ...] | None:
             if not snapshot.row(section).has(endpoint_id):
                 return None
             entries = snapshot.row(section).rows(endpoint_id)
-            return tuple(parse(entry) for entry in entries if entry.row("Status").text("Code") in ("", state))
+            try:
+                return tuple(parse(entry) for entry in entries if entry.row("Status").text("Code") in ("", state))
+            except IncompleteRow:
+                return None
+
+        def read_route(route: Row) -> ClientVpnRoute:
+            return ClientVpnRoute(route.need_cidr("DestinationCidr"), subnet_of(route, "TargetSubnet"))
 
         targets = snapshot.row("ClientVpnTargetNetworks").rows(endpoint_id)
         target_groups = {group_id for target in targets for group_id in target.texts("SecurityGroups")}
@@ -71,12 +81,12 @@ class ClientVpn:
             region=row.text("_region"),
             cidr=row.cidr("ClientCidrBlock"),
             vpc_id=row.text("VpcId"),
-            gateway_id=row.row("TransitGatewayConfiguration").text("TransitGatewayId"),
+            gateway_id=gateway_id,
             group_ids=row.texts("SecurityGroupIds") or tuple(sorted(target_groups)),
             is_split_tunnel=row.flag("SplitTunnel") is True,
             screens_users=has_handler or bool(row.row("DevicePostureOptions").rows("TrustProviders")),
-            subnet_ids=details("ClientVpnTargetNetworks", "associated", lambda target: target.text("TargetNetworkId")),
-            routes=details("ClientVpnRoutes", "active", _read_route),
+            subnet_ids=details("ClientVpnTargetNetworks", "associated", lambda net: subnet_of(net, "TargetNetworkId")),
+            routes=details("ClientVpnRoutes", "active", read_route),
             rules=details("ClientVpnAuthorizationRules", "active", _read_rule),
         )
 
@@ -84,10 +94,6 @@ class ClientVpn:
         """Return whether this is one of the endpoint's own interfaces."""
         has_its_groups = set(interface.group_ids or ()) == set(self.group_ids)
         return interface.of_client_vpn and has_its_groups and interface.subnet_id in (self.subnet_ids or ())
-
-
-def _read_route(row: Row) -> ClientVpnRoute:
-    return ClientVpnRoute(row.need_cidr("DestinationCidr"), row.text("TargetSubnet"))
 
 
 def _read_rule(row: Row) -> AuthorizationRule:

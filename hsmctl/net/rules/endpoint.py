@@ -158,7 +158,7 @@ class Interface:
         )
 
     @classmethod
-    def stand_in(cls, name: str, subnet_id: str, address: Address, group_ids: tuple[str, ...]) -> Interface:
+    def stand_in(cls, name: str, subnet_id: str, address: Address, group_ids: tuple[str, ...] | None) -> Interface:
         """Return a made-up interface that stands for any with these security groups in the subnet."""
         return cls(
             id=name,

@@ -207,7 +207,7 @@ def locate_client_vpn(snapshot: Snapshot, vpn: ClientVpn, subnet_id: str) -> Loc
     sender = Endpoint(
         name=vpn.id,
         address=address,
-        interface=Interface.stand_in(vpn.id, subnet_id, address, vpn.group_ids),
+        interface=Interface.stand_in(vpn.id, subnet_id, address, vpn.group_ids or None),
         subnet=subnet,
         is_gateway=True,
         ranges=subnet.cidrs[:1],

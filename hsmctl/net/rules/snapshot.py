@@ -166,7 +166,8 @@ class Snapshot:
         """
         if subnet.id in self.unread_tables:
             return None
-        return self.tables.get(subnet.id) or self.tables.get(subnet.vpc_id)
+        main_table = None if subnet.vpc_id in self.unread_tables else self.tables.get(subnet.vpc_id)
+        return self.tables.get(subnet.id) or main_table
 
     def is_dead_end(self, gateway: NatGateway, address: Address) -> bool:
         """Return whether a regional NAT gateway's route table certainly has no route to a private address."""
@@ -371,10 +372,13 @@ class _SectionReader:
 
 
 def _incomplete_table_users(table: Row) -> tuple[str, ...]:
-    """Return the subnets, gateways and VPC that use an incomplete route table, as far as its row says."""
+    """Return the subnets, gateways and VPC that use an incomplete route table, as far as its row says.
+
+    Without its associations, that is the VPC: any subnet that seems to use the main table may use this one.
+    """
     if table.has("Associations"):
         return table_users(table)
-    return ()
+    return (table.text("VpcId"),)
 
 
 _ID_KEYS = {
