@@ -199,6 +199,12 @@ def test_a_partition_without_managed_resources_is_asked_again(reader: AwsNetwork
     assert rows(reader.read(query(NetworkKind.INSTANCES, SelectBy.BY_ID, "i-1"))) == []
 
 
+def test_an_exclude_route_of_a_client_vpn_is_read_as_one(reader: AwsNetwork, ec2: Stubber) -> None:
+    ec2.add_response("describe_client_vpn_routes", {"Routes": [{"RouteAction": "exclude"}]})
+    (kept,) = rows(reader.read(query(NetworkKind.CLIENT_VPN_ROUTES, SelectBy.BY_ID, "cvpn-1")))
+    assert kept["RouteAction"] == "exclude"
+
+
 def test_of_a_services_description_only_the_kind_is_kept(reader: AwsNetwork, ec2: Stubber) -> None:
     described = {"Description": "Amazon EKS secret-project", "RequesterManaged": True}
     ec2.add_response("describe_network_interfaces", {"NetworkInterfaces": [described]})

@@ -49,6 +49,42 @@ def test_state_authorization_and_routes_are_checked(name, section, change, code)
     assert deciding(ask(collected(document).document)) == {code}
 
 
+def excluding(name, *cidrs):
+    """The scenario's route to the HSMs is 10.0.0.0/16."""
+    document = scenario(name)
+    for cidr in cidrs:
+        document["snapshot"]["ClientVpnRoutes"]["cvpn-1"].append({"DestinationCidr": cidr, "RouteAction": "exclude"})
+    return document
+
+
+@BOTH_KINDS
+@pytest.mark.parametrize(
+    ("cidrs", "is_split", "codes"),
+    [
+        (["52.112.0.0/14"], False, set()),
+        (["10.0.0.0/20"], True, {FindingCode.CVPN_NO_ROUTE}),
+        (["10.0.0.0/8", "10.0.0.0/20"], True, {FindingCode.CVPN_NO_ROUTE}),
+        (["10.0.0.0/8"], True, set()),
+        (["10.0.0.0/8"], False, {FindingCode.CVPN_USERS_OPAQUE}),
+    ],
+)
+def test_an_exclude_route_blocks_its_range_unless_a_narrower_route_reaches_the_device(name, cidrs, is_split, codes):
+    document = excluding(name, *cidrs)
+    row(document, "ClientVpnEndpoints", "cvpn-1")["SplitTunnel"] = is_split
+    assert deciding(ask(collected(document).document)) == codes
+
+
+def test_an_exclude_route_is_no_route_to_the_hsms():
+    document = excluding("transit-client-vpn", "10.0.0.0/16")
+    del document["snapshot"]["ClientVpnRoutes"]["cvpn-1"][0]
+    assert any("has no route" in found.sentence for found in ask(document).findings)
+
+
+@BOTH_KINDS
+def test_an_exclude_route_closes_nothing(name):
+    assert data_of(excluding(name, "10.0.0.0/20"), "exposure", "eni-app", SITE)["verdict"] == "exposed"
+
+
 def test_the_longest_authorization_rule_decides():
     document = scenario("client-vpn")
     rules(document).append(FOR_ONE_GROUP)

@@ -266,7 +266,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         operation="DescribeClientVpnRoutes",
         rows=("Routes",),
         ask={SelectBy.BY_ID: _one_call_each("ClientVpnEndpointId")},
-        kept=_fields("DestinationCidr TargetSubnet Status Code"),
+        kept=_fields("DestinationCidr TargetSubnet RouteAction Status Code"),
     ),
     NetworkKind.CLIENT_VPN_RULES: AwsOperation(
         operation="DescribeClientVpnAuthorizationRules",

@@ -7,7 +7,7 @@ to a transit gateway, which keeps them. Source: Client VPN administrator guide, 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Command
@@ -23,6 +23,8 @@ class ClientVpnRoute(NamedTuple):
 
     cidr: Cidr
     subnet_id: str
+    excludes: bool = False
+    """Whether it keeps its range out of the tunnel, for all sessions. It then has no subnet either."""
 
 
 class AuthorizationRule(NamedTuple):
@@ -69,9 +71,6 @@ class ClientVpn:
             except IncompleteRow:
                 return None
 
-        def read_route(route: Row) -> ClientVpnRoute:
-            return ClientVpnRoute(route.need_cidr("DestinationCidr"), subnet_of(route, "TargetSubnet"))
-
         targets = snapshot.row("ClientVpnTargetNetworks").rows(endpoint_id)
         target_groups = {group_id for target in targets for group_id in target.texts("SecurityGroups")}
         has_handler = row.row("ClientConnectOptions").flag("Enabled") is True
@@ -86,14 +85,23 @@ class ClientVpn:
             is_split_tunnel=row.flag("SplitTunnel") is True,
             screens_users=has_handler or bool(row.row("DevicePostureOptions").rows("TrustProviders")),
             subnet_ids=details("ClientVpnTargetNetworks", "associated", lambda net: subnet_of(net, "TargetNetworkId")),
-            routes=details("ClientVpnRoutes", "active", read_route),
+            routes=details("ClientVpnRoutes", "active", _read_route),
             rules=details("ClientVpnAuthorizationRules", "active", _read_rule),
         )
+
+    def without_exclusions(self) -> ClientVpn:
+        """Return the endpoint as a user finds it who overrides its exclude routes, which only the device applies."""
+        return replace(self, routes=self.routes and tuple(route for route in self.routes if not route.excludes))
 
     def owns(self, interface: Interface) -> bool:
         """Return whether this is one of the endpoint's own interfaces."""
         has_its_groups = set(interface.group_ids or ()) == set(self.group_ids)
         return interface.of_client_vpn and has_its_groups and interface.subnet_id in (self.subnet_ids or ())
+
+
+def _read_route(row: Row) -> ClientVpnRoute:
+    excludes = row.text("RouteAction") == "exclude"
+    return ClientVpnRoute(row.need_cidr("DestinationCidr"), row.text("TargetSubnet"), excludes)
 
 
 def _read_rule(row: Row) -> AuthorizationRule:
@@ -165,8 +173,11 @@ def _check_route(vpn: ClientVpn, hsm: Endpoint, subnet_id: str) -> Iterator[NetF
     if vpn.routes is None:
         yield not_read_finding("ClientVpnRoutes", f"the route table of {vpn.id}", Direction.FORWARD)
         return
-    routed = [route.cidr for route in vpn.routes if route.subnet_id == subnet_id]
-    if any(cidr.holds(hsm.address) for cidr in routed):
+    routed = [route.cidr for route in vpn.routes if route.subnet_id == subnet_id and not route.excludes]
+    longest = max((cidr.bits for cidr in routed if cidr.holds(hsm.address)), default=None)
+    if excluded := [route.cidr for route in vpn.routes if route.excludes and route.cidr.holds(hsm.address)]:
+        yield from _check_exclusion(vpn, max(excluded, key=lambda cidr: cidr.bits), longest or 0)
+    if longest is not None:
         return
     command = ["ec2", "create-client-vpn-route", "--client-vpn-endpoint-id", vpn.id]
     sentence = f"{vpn.id} has no route to {hsm.address}"
@@ -178,3 +189,22 @@ def _check_route(vpn: ClientVpn, hsm: Endpoint, subnet_id: str) -> Iterator[NetF
     missing = [prefix for prefix in hsm.prefixes if not any(cidr.covers(prefix) for cidr in routed)]
     steps = [FixStep(aws_command(*command, "--destination-cidr-block", str(prefix))) for prefix in missing]
     yield make_finding(FindingCode.CVPN_NO_ROUTE, Direction.FORWARD, f"{sentence}.", evidence=(vpn.id,), fix=steps)
+
+
+def _check_exclusion(vpn: ClientVpn, excluded: Cidr, routed_bits: int) -> Iterator[NetFinding]:
+    """Check an exclude route that has the HSM. A narrower route wins if the device gets it, as in a split tunnel.
+
+    No fix deletes the route: other traffic relies on it.
+    """
+    sentence = f"{vpn.id} keeps {excluded} out of the tunnel"
+    if routed_bits <= excluded.bits:
+        code = FindingCode.CVPN_NO_ROUTE
+        sentence += ". Narrow that exclude route, so that it does not cover the HSMs."
+        fix: str = aws_command("ec2", "describe-client-vpn-routes", "--client-vpn-endpoint-id", vpn.id)
+    elif not vpn.is_split_tunnel:
+        code = FindingCode.CVPN_USERS_OPAQUE
+        sentence += ", and AWS does not show whether the users' devices get its narrower route to the HSMs."
+        fix = Command("net probe", cluster=SAME_CLUSTER)
+    else:
+        return
+    yield make_finding(code, Direction.FORWARD, sentence, evidence=(vpn.id,), fix=fix)

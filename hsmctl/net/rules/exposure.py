@@ -188,6 +188,9 @@ def find_exposure(
         members_known: Whether the snapshot has every interface of the allowed security groups. If not, that is reported
             as a gap.
     """
+    snapshot = replace(
+        snapshot, client_vpns={vpn.id: vpn.without_exclusions() for vpn in snapshot.client_vpns.values()}
+    )
     pairs_by_source: dict[AccessSource, list[PairResult]] = {}
     gaps: list[NetFinding] = []
     prefixes = registered.prefixes(snapshot)
