@@ -138,10 +138,21 @@ def _press_past_a_late_plan(terminal, key, until):
     """The plan of an `f` too many may open only now, and take the key."""
     terminal.press(key)
     if _WINDOW.search(terminal.sees(f"{until}|{_WINDOW.pattern}")):
-        terminal.press("Escape")
-        terminal.sees(rf"(?s)\A(?!.*{_WINDOW.pattern})")
+        _close_window(terminal)
         terminal.press(key)
     terminal.sees(until)
+
+
+def _close_window(terminal):
+    """A form that has taken a key needs escape three times: for its list, for a warning, and to close."""
+    for _ in range(3):
+        terminal.press("Escape")
+        deadline = time.monotonic() + 15
+        while time.monotonic() < deadline:
+            if not _WINDOW.search(terminal.text):
+                return
+            time.sleep(0.2)
+    raise AssertionError(f"the window stays open:\n{terminal.text}")
 
 
 def _follow(terminal, until):
@@ -166,6 +177,5 @@ def _follow(terminal, until):
             time.sleep(0.5)
             screens.append(terminal.text)
     if _WINDOW.search(screen):  # the last f was one too many
-        terminal.press("Escape")
-        time.sleep(2)
+        _close_window(terminal)
     return screens
