@@ -101,7 +101,6 @@ ABSENT_MEANS_NONE = (
     ".ClientVpnEndpoints",  # a snapshot from before Client VPN was read
     ".ClientVpnEndpoints[].ClientCidrBlock",  # an endpoint for IPv6 alone
     ".ClientVpnEndpoints[].TransitGatewayConfiguration",
-    ".TargetSubnet",  # an exclude route
 )
 """Fields where null has a meaning: AWS leaves them out, or the document has a default."""
 

@@ -71,6 +71,12 @@ class ClientVpn:
             except IncompleteRow:
                 return None
 
+        def read_route(route: Row) -> ClientVpnRoute:
+            cidr = route.need_cidr("DestinationCidr")
+            if route.text("RouteAction") == "exclude":
+                return ClientVpnRoute(cidr, "", excludes=True)
+            return ClientVpnRoute(cidr, subnet_of(route, "TargetSubnet"))
+
         targets = snapshot.row("ClientVpnTargetNetworks").rows(endpoint_id)
         target_groups = {group_id for target in targets for group_id in target.texts("SecurityGroups")}
         has_handler = row.row("ClientConnectOptions").flag("Enabled") is True
@@ -85,7 +91,7 @@ class ClientVpn:
             is_split_tunnel=row.flag("SplitTunnel") is True,
             screens_users=has_handler or bool(row.row("DevicePostureOptions").rows("TrustProviders")),
             subnet_ids=details("ClientVpnTargetNetworks", "associated", lambda net: subnet_of(net, "TargetNetworkId")),
-            routes=details("ClientVpnRoutes", "active", _read_route),
+            routes=details("ClientVpnRoutes", "active", read_route),
             rules=details("ClientVpnAuthorizationRules", "active", _read_rule),
         )
 
@@ -97,11 +103,6 @@ class ClientVpn:
         """Return whether this is one of the endpoint's own interfaces."""
         has_its_groups = set(interface.group_ids or ()) == set(self.group_ids)
         return interface.of_client_vpn and has_its_groups and interface.subnet_id in (self.subnet_ids or ())
-
-
-def _read_route(row: Row) -> ClientVpnRoute:
-    excludes = row.text("RouteAction") == "exclude"
-    return ClientVpnRoute(row.need_cidr("DestinationCidr"), row.text("TargetSubnet"), excludes)
 
 
 def _read_rule(row: Row) -> AuthorizationRule:
