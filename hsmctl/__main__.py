@@ -5,8 +5,6 @@ and exits with the code that this returns. The version is printed before the com
 appears quickly.
 """
 
-from __future__ import annotations
-
 import _thread
 import gc
 import io

@@ -5,8 +5,6 @@ picture. In all of them `command` is the `Session` of that shell command, and `u
 configuration. Textual loads slowly, so it is imported only inside the functions.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterator, Sequence

@@ -7,8 +7,6 @@ and modal windows lie on that.
 publishes `changed` when new data has arrived.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

@@ -1,7 +1,5 @@
 """Suspends the UI and gives the terminal to `ssh`, for the `:shell` command."""
 
-from __future__ import annotations
-
 import shlex
 import signal
 import subprocess

@@ -4,8 +4,6 @@ The user either saves a context or starts the lab. `welcome` in `__init__.py` ru
 the main UI. It is a separate Textual app because every screen of the main one needs a context.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar

@@ -4,8 +4,6 @@
 screen, presses keys, and waits for the data after each step.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -4,8 +4,6 @@ If the terminal is gone, Textual's writer thread ends, its queue fills up and th
 checks whether the terminal exists, and the kernel ends a process that hangs with SIGALRM.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Tests the project's rules: imports at start-up, jobs with one place, top-level files and pinned packages."""
 
-from __future__ import annotations
-
 import ast
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """No Python file of the repository escapes ruff."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Installs hsmctl as a user does, with the newest packages into an empty environment, and runs it elsewhere."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Every parser of our own gives a result or the expected error for any input; a slow test searches further."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

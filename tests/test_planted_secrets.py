@@ -3,8 +3,6 @@
 The places are arguments and environments of processes, output at `-vv`, tracebacks and files.
 """
 
-from __future__ import annotations
-
 import os
 import pty
 import subprocess

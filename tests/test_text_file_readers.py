@@ -1,7 +1,5 @@
 """Tests that files which people edit are read after a Windows editor has saved them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that names which other people choose stay text in every format, and in commands that people copy."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -3,8 +3,6 @@
 The journal stores the values so that an operation can be resumed, so they must not change.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

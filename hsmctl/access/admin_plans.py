@@ -5,8 +5,6 @@ turns them into a `Plan` with the preconditions that all such changes share, suc
 HSM.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass

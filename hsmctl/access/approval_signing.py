@@ -4,8 +4,6 @@ The command that needs approval has written the bundle and waits for signatures.
 approver's RSA key and writes the bundle back. It needs no connection to the cluster.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.cluster.approvals import fingerprint, registered_keys

@@ -1,7 +1,5 @@
 """Finds who uses a CA file on a client host, so that installing one cluster's CA cuts no other cluster off."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ and tests the connection. If the network is in the way, it reports what `net exp
 revokes the host's rules in the security group.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import override

@@ -5,8 +5,6 @@ The plans in `client_setup.py` derive their steps from its findings.
 A check that includes the connection test stores its results in the cluster's history, for `status`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime

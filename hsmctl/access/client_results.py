@@ -1,7 +1,5 @@
 """Converts the findings of `client check` into the results of tests: passed, failed, or not carried out."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 
 from hsmctl.aws.cluster import Cluster, HsmState

@@ -7,8 +7,6 @@ Throughout, `pair` is a client certificate with its key for mutual TLS, and `ca`
 or empty for the configured one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 

@@ -7,8 +7,6 @@ A configure tool that gets addresses rewrites the whole list of servers. So the 
 run after it (user guide, configure-sdk-5; AWS does not document the order).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

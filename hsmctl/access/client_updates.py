@@ -9,8 +9,6 @@ A host is *outdated* if its addresses are not exactly those of the HSMs, and *st
 no valid address at all.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Finds the user that `user create --if-missing` would create, and refuses one that differs from the request."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.access.password_proofs import PasswordProofs

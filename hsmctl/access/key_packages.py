@@ -6,8 +6,6 @@ installs the packages: their pinned wheels are fetched on this machine and unpac
 host needs no root, pip or package index.
 """
 
-from __future__ import annotations
-
 import shlex
 import threading
 from collections.abc import Mapping, Sequence

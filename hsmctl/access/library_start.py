@@ -1,7 +1,5 @@
 """Tests whether applications can start CloudHSM's PKCS#11 library on a client host. Nobody is logged in."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import replace

@@ -6,8 +6,6 @@ two client hosts connect with a certificate, the user `admin` can act, and no re
 source would be cut off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -7,8 +7,6 @@ The result is preconditions for the plan. A host that would be cut off gives a f
 host *in doubt*, for which the answer is uncertain, gives one that is marked unknown and only names it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 

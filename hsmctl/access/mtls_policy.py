@@ -7,8 +7,6 @@ The policy is read through a host that connects. If none does, as for a cluster 
 derived from the original cluster and from the changes that hsmctl's journal records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

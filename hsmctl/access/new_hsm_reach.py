@@ -4,8 +4,6 @@
 although its applications may still be down.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import replace

@@ -3,8 +3,6 @@
 A locked user cannot log in, so this is the only evidence that a stored password is an old one.
 """
 
-from __future__ import annotations
-
 import logging
 from datetime import datetime, timedelta
 

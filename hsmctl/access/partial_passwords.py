@@ -1,7 +1,5 @@
 """Remembers for `status` that a new password has missed an HSM, until a later change reaches all of them."""
 
-from __future__ import annotations
-
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.user_inputs import CoverageInputs
 from hsmctl.change.rules.impact import MISSES_HSM, is_user_repair

@@ -20,8 +20,6 @@ interruption never loses the password that the HSMs have:
 Any other change overwrites nothing: it sets a typed password, or one from a place that the operator names.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ meant to be the current one is tested first, and the last step of each such plan
 the result says so.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The service behind the `quorum` commands: reads the quorum, registers approvers and sets values."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, override

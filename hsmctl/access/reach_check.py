@@ -6,8 +6,6 @@ plan, before the hosts lose the addresses of the leaving HSMs, and before each d
 it. A replacement is no HSM that a client had.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

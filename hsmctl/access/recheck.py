@@ -5,8 +5,6 @@ Checks store the problems that they find, and `status` reports them until a late
 plan could fix.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Sequence
 

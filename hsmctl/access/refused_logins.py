@@ -5,8 +5,6 @@ keeps those records on this machine. A team that shares its state in S3 also kee
 to that state, which is a `LocalState` if nothing is shared.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.connection import Connection, Service

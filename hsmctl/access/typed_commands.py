@@ -4,8 +4,6 @@ On some client hosts hsmctl cannot drive the interactive mode of cloudhsm-cli. A
 shows these commands so that the operator can make the change by hand.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from hsmctl.access.actions import AccessAction

@@ -7,8 +7,6 @@ change stays different. So every plan first checks that all HSMs are connected, 
 coverage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

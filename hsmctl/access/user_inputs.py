@@ -1,7 +1,5 @@
 """The inputs of the plan steps that change HSM users and their quorum. None holds a password, only its place."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hsmctl.change.rules.inputs import Inputs

@@ -5,8 +5,6 @@ precondition, as do keys whose quorum needs the user. Other keys that are shared
 user's keys could not be listed, the plan says so.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

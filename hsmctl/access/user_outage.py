@@ -4,8 +4,6 @@ Every repair needs an admin whose login works on all HSMs. So the user `admin` i
 it may set another admin's password: two admins who changed each other would both be locked out.
 """
 
-from __future__ import annotations
-
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.user_inputs import CoverageInputs, DeletionInputs, MfaInputs, RoleInputs
 from hsmctl.base.command import Command

@@ -5,8 +5,6 @@ crypto user and where its password is stored. `user create` and `user delete` at
 their plans.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster

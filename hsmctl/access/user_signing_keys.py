@@ -14,8 +14,6 @@ step's `sink`, which says where the new password is kept, and `rotate`, which is
 one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ a full disk, or a bug. The traceback of a bug is written to a private file in th
 values of variables.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import time

@@ -3,8 +3,6 @@
 The check itself is in the package `access`, which `status` may not import, so its commands pass this function on.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hsmctl.base.evidence import Outcome, value_or

@@ -3,8 +3,6 @@
 Such a change causes drift, which the other tool may undo.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import datetime, timedelta

@@ -5,8 +5,6 @@ readable name and an explanation. `narrow_choices` keeps only those that suit th
 fields, such as the sizes of the chosen key type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ commands and runs them, which gives a `FormAnswer`. The screens adjust and draw 
 kept apart from the form, as `FieldValues`.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@
 `--min-azs` becomes "Minimum AZs". The tables here hold the abbreviations and the exceptions.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

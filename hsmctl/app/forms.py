@@ -5,8 +5,6 @@ its arguments, and captures its output. A command that changes something returns
 because the UI asks for confirmation itself. Standard input is never read.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 `key_results.py` calls it with a command's result, and the UI lays out the returned `ResultSummary`.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 

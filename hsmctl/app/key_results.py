@@ -5,8 +5,6 @@ After a form has run a command, `app/forms.py` passes the command's result docum
 the command's text output.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path

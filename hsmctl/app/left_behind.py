@@ -3,8 +3,6 @@
 `operation abandon` and `operation show` get this list through `leaves_behind` in `app/plans.py`.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 `scripts/manual` calls `man_page` and writes the result to its file.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

@@ -8,8 +8,6 @@ link to the section count too. A symptom in `troubleshooting.md` is a second hea
 a new row there makes a task findable.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """What users of other tools mean by options that a command does not have."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 _COUNT = "replicas count hsms nodes size hsm-count num-hsms node-count desired-count number num"

@@ -3,8 +3,6 @@
 `usage_hints.py` offers the result as "did you mean". Nothing is run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import takewhile
 

@@ -7,8 +7,6 @@ This module calls `StepSecret.read` twice with a stand-in for `connection.ask`. 
 which reveals the prompt. The second returns the operator's answer, which the connection then caches for the step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial

@@ -4,8 +4,6 @@ The functions here add warnings, guards and updates of client hosts to a plan. O
 to suggest afterwards. Most imports are inside the functions, so that commands start quickly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace

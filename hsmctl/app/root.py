@@ -5,8 +5,6 @@ written from the tables here. `__main__.py` calls `run`, which creates the `Sess
 error into a message and an exit code.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

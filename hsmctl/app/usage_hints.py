@@ -3,8 +3,6 @@
 A hint needs a known synonym or a real misspelling: `lock` looks like `unlock`, and means the opposite.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from itertools import dropwhile, pairwise

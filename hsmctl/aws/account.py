@@ -5,8 +5,6 @@ answers, so that a read-only command sends each request once. A *question* is th
 `"caller"` or `("clusters", *ids)`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Hashable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress

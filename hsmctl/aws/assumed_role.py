@@ -4,8 +4,6 @@ The network checks need them when the path from a client to the HSMs crosses acc
 with the credentials that hsmctl uses for its own account.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from botocore.credentials import DeferredRefreshableCredentials

@@ -6,8 +6,6 @@ and the allowed states follow the life cycle in the user guide.
 Unknown states are kept as text, so that a newer version of the service never breaks a listing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

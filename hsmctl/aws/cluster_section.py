@@ -5,8 +5,6 @@ hides the section by name, and a section by name applies to every cluster with t
 setting ask here, and commands warn of sections that apply to no cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from hsmctl.aws.account import Account

@@ -4,8 +4,6 @@ Retrying does not help with these failures, so each becomes an error whose hint 
 the CA bundle or HTTPS_PROXY. `session.py` and `errors.py` pass botocore's exceptions here.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple

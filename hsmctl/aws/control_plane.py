@@ -6,8 +6,6 @@ Services reach it as `connection.plane`, and nothing is cached here. Field names
 `answers` is this module itself: `answers.cluster` is the function `cluster` below.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import cached_property

@@ -5,8 +5,6 @@ AWS writes "because no KIND allows" for a missing permission, and "with an expli
 mended by attaching one of hsmctl's policies.
 """
 
-from __future__ import annotations
-
 _CONTROL_POLICY = "service control policy"
 _DENY_STATEMENT = "Deny statement"
 _EXPLICIT = "explicit deny"

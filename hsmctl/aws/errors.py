@@ -4,8 +4,6 @@ Every AWS call runs inside `with aws_errors(iam_action)`. The class of the resul
 and whether trying again may help. botocore is imported only when a request is made.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta

@@ -4,8 +4,6 @@ botocore parses many of them into an empty result, which would look like an acco
 therefore registers `refuse_foreign` on every client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 

@@ -9,8 +9,6 @@ reference lists ARNs. `*` works under both readings, so the actions that create 
 limited to one cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum

@@ -4,8 +4,6 @@ For each ConnectionErrorCode, `KEY_STORE_ERRORS` has the cause and the repair th
 is the KMS developer guide, fix-keystore.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

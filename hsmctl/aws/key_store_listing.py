@@ -1,7 +1,5 @@
 """Lists the KMS custom key stores that use CloudHSM clusters, to tell whether KMS depends on a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Makes EC2 list the interfaces and instances that services such as EKS Auto Mode manage, which it hides otherwise."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 _PARAMETER = "IncludeManagedResources"

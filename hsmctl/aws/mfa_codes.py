@@ -4,8 +4,6 @@
 so that the operator does not get a prompt from each.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from threading import RLock

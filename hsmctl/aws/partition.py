@@ -1,7 +1,5 @@
 """Maps regions to AWS partitions, such as `aws-cn`, without calling AWS. ARNs and IAM policies need them."""
 
-from __future__ import annotations
-
 _PARTITIONS = {
     "us-gov-": ("aws-us-gov", "us-gov-west-1"),
     "cn-": ("aws-cn", "cn-north-1"),

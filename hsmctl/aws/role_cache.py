@@ -3,8 +3,6 @@
 One MFA code then serves both programs until the credentials expire. `sign_in.py` hands the cache to botocore.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 from pathlib import Path

@@ -3,8 +3,6 @@
 That saves memory and time in the metrics exporter, which has a session for each account and region.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import cache, lru_cache

@@ -4,8 +4,6 @@ The value may be a JSON object, `user:password` as in a CloudHSM PIN, or the pas
 secret, so its format must survive a password change. `secrets.py` makes the AWS calls.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

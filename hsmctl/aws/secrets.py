@@ -6,8 +6,6 @@ values are addressed by a suffix: in Parameter Store it extends the name, and in
 label.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

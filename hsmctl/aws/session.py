@@ -8,8 +8,6 @@ The lab must be on localhost and real AWS must not be; every client's endpoint i
 only when a request is made, because it loads slowly.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

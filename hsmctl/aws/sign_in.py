@@ -5,8 +5,6 @@ for an MFA code in every command but never a second time in a long one, and it w
 ~/.aws/credentials.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

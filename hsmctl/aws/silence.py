@@ -5,8 +5,6 @@ with TimedOut, and for a short while so do further requests to that endpoint. `s
 through botocore's events; `context` here is botocore's dictionary for one request.
 """
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING, Any
 

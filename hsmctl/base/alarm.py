@@ -4,8 +4,6 @@
 that is blocked in a library. It is paused while the operator answers a prompt.
 """
 
-from __future__ import annotations
-
 import signal
 import threading
 import time

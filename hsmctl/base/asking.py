@@ -4,8 +4,6 @@ Work asks for none unless it runs inside `asking`, so nothing that hsmctl starts
 uses the passwords that are stored or were typed already. `Logins` turns the occasion into users.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

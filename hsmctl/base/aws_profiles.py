@@ -4,8 +4,6 @@ The files are parsed as strictly as AWS's SDK parses them, so that a file which 
 its cause. The set-up offers the profiles, and `config check` verifies that a context's profile exists.
 """
 
-from __future__ import annotations
-
 import configparser
 import re
 import shlex

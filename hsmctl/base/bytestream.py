@@ -1,7 +1,5 @@
 """The interface of a TCP connection, for code that does not care how the connection was opened."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

@@ -4,8 +4,6 @@
 `*`, `&` and `_` in a PrintableString, so the operator's own tools show nothing wrong with such a certificate.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.errors import HsmctlError, UsageError
 
 _LOOSE_PARTS = {

@@ -4,8 +4,6 @@ The two questions are independent: a SHA-1 signature is verified like any other,
 about it. `cryptography` is imported inside the functions because it loads slowly.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -4,8 +4,6 @@ It replaces `subprocess.run` for programs that the operator configures, such as 
 program may hang or print without end.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import select

@@ -3,8 +3,6 @@
 Ctrl-C reaches only the main thread. `stoppable` lets an event do the same to work on another thread.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 A cluster's name is its Name tag, which need not be unique. It stands alone only if no other cluster can have it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

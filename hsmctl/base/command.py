@@ -9,8 +9,6 @@ Combine such texts only with `+` or `join_text`. An f-string makes a plain strin
 those options. A *verb* is the name of a command, such as `hsm add`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ The lab answers at once and holds only sample keys, so it can poll faster and as
 points to a lab with `emulator = true`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 

@@ -4,8 +4,6 @@ Cells hold untrusted text, such as key labels. A cell that a spreadsheet would r
 apostrophe, and control characters are escaped.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ Documents that would exhaust time, memory or the stack are refused. Every fault 
 readable reason: UsageError for TOML, and ValueError for JSON.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any

@@ -19,8 +19,6 @@
 An error is printed as `what: why`, in lower case and without a full stop, followed by a hint with the next step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from enum import IntEnum

@@ -4,8 +4,6 @@ A `Grade` says how a statement about keys is known. An `Outcome` is the answer o
 cluster or a host, when `fanout.py` runs the same work on many targets.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hsmctl.base.errors import HsmctlError

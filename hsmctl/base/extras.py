@@ -4,8 +4,6 @@ hsmctl is on no package index, so `pip install 'hsmctl[lab]'` would find nothing
 commands therefore name the extra's packages, and use the installer that made this environment: pipx, uv or pip.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

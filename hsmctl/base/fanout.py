@@ -4,8 +4,6 @@ Each target gets an `Outcome`: `Ok` with its result, or `Failed` with its error.
 nor delays the others. Most callers use `fan_out`; `run_within` puts a deadline on a single call.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The simplest result of a check, and two scales for rating results."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

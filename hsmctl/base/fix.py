@@ -3,8 +3,6 @@
 The command is kept apart from the sentence, so that JSON can list it and the terminal UI can offer to run it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hsmctl.base.command import Command, first_command, join_text

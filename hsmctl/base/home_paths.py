@@ -1,7 +1,5 @@
 """Expands `~` in paths from the configuration file and the environment, where no shell has done so."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Converts dataclasses and other results to JSON, in the same way for `-o json` and for stored files."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass

@@ -3,8 +3,6 @@
 `output_files.py` asks before it replaces a file, so that an output never overwrites a key.
 """
 
-from __future__ import annotations
-
 import re
 
 _LENGTH = rb"(?:[\x00-\x80]|\x81.|\x82..|\x83...)"

@@ -4,8 +4,6 @@ The lab always listens on localhost. A context for the lab must not reach anothe
 not take the lab's answers for real ones.
 """
 
-from __future__ import annotations
-
 import socket
 from ipaddress import IPv6Address, ip_address
 from urllib.parse import urlsplit

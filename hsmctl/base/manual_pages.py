@@ -3,8 +3,6 @@
 NAME is a page, one of the `SECTIONS` that have a name of their own, or the heading of any section.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Each mark has a symbol, an ASCII fallback, a description and a tone. The command
 the colour for a tone. No mark can be recognized by its colour alone.
 """
 
-from __future__ import annotations
-
 from enum import Enum, StrEnum
 
 

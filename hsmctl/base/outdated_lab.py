@@ -4,8 +4,6 @@ Its HSMs would refuse this version, so the operator is told to restart it. Only 
 supervisor process records its version and port.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -15,8 +15,6 @@ or a step of a plan knows, call `check_outputs` before any work. Write with `wri
 check again. The name `-` is standard output; the command's answer then goes to standard error.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -3,8 +3,6 @@
 `output_files.py` asks before it writes a file, so that a mistyped output name cannot destroy one of them.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

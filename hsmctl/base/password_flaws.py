@@ -4,8 +4,6 @@ An HSM locks a user after a few failed logins, so the code that reads a password
 here before it is tried.
 """
 
-from __future__ import annotations
-
 import re
 
 from hsmctl.base.text_file import lookalike

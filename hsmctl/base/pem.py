@@ -4,8 +4,6 @@ PEM is accepted even after an editor, a mail program, or a YAML or JSON file has
 indentation. `PemBlock.pem` restores the usual layout for stricter parsers.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import re

@@ -4,8 +4,6 @@ A wait is a generator. It yields a progress message after each poll, for the cal
 value; callers write `cluster = yield from poll_until(...)`. A wait only reads, so it goes on through an outage.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Generator
 from datetime import timedelta

@@ -4,8 +4,6 @@ hsmctl's state, its configuration and its output files are written this way, so 
 reader ever meets half a file.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -5,8 +5,6 @@ from which a timeout error says what was running, and from which a screen shows 
 go to the logger `PROGRESS`; on a terminal, `cli.progress_line` shows the newest.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Removes secrets from a text that is logged or reported."""
 
-from __future__ import annotations
-
 import re
 
 from hsmctl.base.secret import redact

@@ -5,8 +5,6 @@ table. A term about a *property*, which is a value without a column such as `age
 that declares the property tests it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Each member of such a *scale* is the word that scripts read in JSON. It also car
 its Nagios state and its exit code, so that all outputs rate a result alike.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum, StrEnum
 from typing import Self
 

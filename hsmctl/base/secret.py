@@ -7,8 +7,6 @@ and Parameter Store are described here but read by `aws/secrets.py`.
 A stored value that looks like a mistake is refused, because an HSM locks a user after a few failed logins.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import threading

@@ -3,8 +3,6 @@
 With it, `config check` and `config set` explain a malformed name before any request is sent.
 """
 
-from __future__ import annotations
-
 import re
 
 from hsmctl.base.secret import Source, SourceKind

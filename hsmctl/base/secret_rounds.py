@@ -4,8 +4,6 @@ Its value can be replaced at any time, and a login with the old one counts towar
 runs for long does each piece of work in a `new_round`, which reads the stores anew.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

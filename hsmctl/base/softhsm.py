@@ -3,8 +3,6 @@
 `scripts/setup` uses this module before any package is installed, so it must need only the standard library.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

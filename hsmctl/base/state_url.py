@@ -3,8 +3,6 @@
 The address comes from the setting `state` or from HSMCTL_SHARED_STATE.
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A command can then suggest `lab up` instead of reporting a connection error. Onl
 the lab's supervisor process records its process id in that folder.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -9,8 +9,6 @@ For example, "then run hsmctl sync check" is stored as the string "then run ", f
 `verb` ("sync check"), `arguments`, `cluster` and `options`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Mapping

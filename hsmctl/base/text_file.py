@@ -4,8 +4,6 @@ UTF-8 is accepted, with or without a byte-order mark. Other encodings are refuse
 change a name or a password without notice. A file beyond the limit is refused before it is read to the end.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from pathlib import Path

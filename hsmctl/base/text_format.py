@@ -4,8 +4,6 @@ Key labels and other names come from outside, and can be very long or contain co
 shorten and escape them, or quote them for a shell.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 

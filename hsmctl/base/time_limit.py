@@ -7,8 +7,6 @@ so work goes on while answers arrive. With --timeout, that value is the limit of
 The limit in force belongs to the running command, and `FanOut` hands it on to its threads.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ Times are RFC 3339 and become UTC, durations are seconds, bytes are hex, and a N
 default may be absent or null, so files of earlier releases open. Unknown members are ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta

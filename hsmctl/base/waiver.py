@@ -4,8 +4,6 @@ A waiver accepts the findings of one audit rule until a date, for a stated reaso
 keys, users or clusters. The ids of the rules for keys begin with `KY`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
 from datetime import date

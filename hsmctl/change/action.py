@@ -4,8 +4,6 @@ A planner makes one from its inputs and calls `step`, which gives the data that 
 step, also in another process, the engine makes the class again from the stored inputs, with `service` and `planned`.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -10,8 +10,6 @@ bought. The step stays uncertain until it is done, because a retry that is refus
 attempt.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Generator
 from contextlib import closing, suppress

@@ -8,8 +8,6 @@ operation, one that was interrupted and neither resumed nor abandoned, blocks ne
 half-finished change. One of which only a failed check is left blocks nothing, so that the cure can run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta

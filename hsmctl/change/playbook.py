@@ -1,7 +1,5 @@
 """What an area declares so that its plans can be checked, run and resumed: an `Action` for each kind of step."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace

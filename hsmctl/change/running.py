@@ -1,7 +1,5 @@
 """Tells the open operations that a process is running from the interrupted ones."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -6,8 +6,6 @@ made again by the action's `checks`, after each *pause*: a prompt, an approval, 
 replaces something or removes access, they are made even without a pause, unless the plan's `checked_actions` name it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace

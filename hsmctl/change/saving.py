@@ -7,8 +7,6 @@ Whether the file can be written is checked when planning. If writing fails later
 to its end, and then reports a partial result.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Mapping

@@ -3,8 +3,6 @@
 The package `state` implements each protocol twice: with files on this machine, and with a team's S3 bucket.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ So when it starts, the plan stores the *meaning* of each name: for example, that
 machine on which it last ran.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ The decorator `admin_options` adds them to a command, and passes their values as
 that into an `AdminAccess`, which tells a service where and as which admin to log in.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ once. One that cannot must be confirmed by typing a text, such as the last chara
 terminal or as `--confirm XXXXXX`; there is no `--yes`.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 import sys

@@ -4,8 +4,6 @@
 `CompletedChange` afterwards. The short text sums up the checks that passed; `-o wide` and JSON list all of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta

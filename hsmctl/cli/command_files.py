@@ -4,8 +4,6 @@
 output files among the command's parameters. The rules for output files are in `base/output_files.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

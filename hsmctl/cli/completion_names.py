@@ -7,8 +7,6 @@ Names with characters that a shell would interpret are left out, because the she
 unchanged. So are names that look like options.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ A planner reads the input files that its plan depends on. Private keys are the e
 when it signs. A dry run opens them too, as far as that needs no prompt, and says what it has left unchecked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING

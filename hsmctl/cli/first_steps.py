@@ -1,7 +1,5 @@
 """Tells somebody who has no configuration yet that this is why a command has failed, and how to begin."""
 
-from __future__ import annotations
-
 from hsmctl.base.command import Advice, Command, commands_in, join_text, parts_of
 from hsmctl.base.errors import HsmctlError, NoAwsCredentials, NoAwsLocation
 from hsmctl.base.settings import CHOOSE_CONTEXT

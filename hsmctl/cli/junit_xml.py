@@ -5,8 +5,6 @@ results and warnings are failures, and unknown results are errors. Characters th
 all other output, and the document is ASCII.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from xml.etree.ElementTree import Element, SubElement, indent, tostring

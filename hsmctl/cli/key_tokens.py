@@ -3,8 +3,6 @@
 A real cluster is one token, reached through CloudHSM's library on a client host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hsmctl.base.command import Command

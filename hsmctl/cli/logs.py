@@ -3,8 +3,6 @@
 `Session` calls `configure` before a command runs.
 """
 
-from __future__ import annotations
-
 import logging
 import warnings
 from typing import TextIO

@@ -3,8 +3,6 @@
 On a terminal, a page is formatted and goes through a pager if it is too long. In a pipe it stays plain Markdown.
 """
 
-from __future__ import annotations
-
 import shutil
 
 import click

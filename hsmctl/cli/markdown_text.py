@@ -4,8 +4,6 @@ markdown-it parses the text, and this module lays out its syntax tree. Lines bre
 to the width, and code blocks are never wrapped, so that commands can be copied.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

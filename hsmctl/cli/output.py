@@ -7,8 +7,6 @@ for people, `name` for shells, JSON for programs, and `nagios`, `prometheus` and
 Control characters in text are always escaped. Colour and width matter only on a terminal.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -5,8 +5,6 @@ the names after the first long one are old names, which still work but are not s
 either as an argument or as --cluster; `Verb`, the command class in `verb.py`, accepts the other form too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
 from itertools import takewhile

@@ -4,8 +4,6 @@ Commands that need HSMs for their check call `end_if_parked` first, so that moni
 cluster.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import click

@@ -4,8 +4,6 @@ A command converts each finding to a `ProblemText` and passes them to `problem_l
 what is wrong and where, indented notes that say why, and the next steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@
 anything else is printed. Services report their work to the logger `PROGRESS`, whose newest message the line includes.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import termios

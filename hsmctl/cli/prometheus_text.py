@@ -1,7 +1,5 @@
 """Writes the result of a check in Prometheus's text format (`-o prometheus`), for a textfile collector."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 

@@ -4,8 +4,6 @@
 types.
 """
 
-from __future__ import annotations
-
 import atexit
 import io
 import os

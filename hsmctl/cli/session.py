@@ -6,8 +6,6 @@ prints the answer with `show`. `"connection" in vars(self)` tests whether that c
 it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

@@ -5,8 +5,6 @@ context yet. Before any format is written, `Output` calls `with_runnable_command
 tuples, lists and dicts of the document, and returns a copy in which each such command is complete.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import fields, is_dataclass, replace

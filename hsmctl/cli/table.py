@@ -5,8 +5,6 @@ are measured in terminal columns, numbers can be right-aligned, and ids are shor
 and streams are left to `output.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 `Output` calls these functions for each line, depending on what the stream supports.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.marks import SIGNS, Tone
 
 _SGR = {Tone.GOOD: 32, Tone.WARN: 33, Tone.BAD: 31, Tone.BUSY: 36, Tone.MUTED: 2}

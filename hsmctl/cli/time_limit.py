@@ -4,8 +4,6 @@ A command with the decorator `time_limited` is interrupted by an alarm signal wh
 The limit itself is kept in `base/time_limit.py`.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from contextlib import AbstractContextManager

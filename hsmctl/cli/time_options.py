@@ -1,7 +1,5 @@
 """The click parameter types for a duration, as in `--timeout 10s`, and a point in time, as in `--since 24h`."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

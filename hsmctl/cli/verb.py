@@ -8,8 +8,6 @@ the verb; if one is typed twice, the later one counts. The cluster or the output
 an argument or as an option.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import textwrap

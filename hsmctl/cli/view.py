@@ -5,8 +5,6 @@ schema, and has the functions that give its lines of text, its names for `-o nam
 Nagios, Prometheus and JUnit. A command passes both to `session.show`, and `output.py` does the writing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime

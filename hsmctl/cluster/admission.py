@@ -3,8 +3,6 @@
 This module only reads; plans such as that of `client add` add the rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hsmctl.aws.cluster import Cluster

@@ -10,8 +10,6 @@ change runs. To detect that earlier, hsmctl keeps the fingerprints of registered
 into the bundle.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hashlib

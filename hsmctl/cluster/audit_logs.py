@@ -7,8 +7,6 @@ A small log is read whole. Of a large one, only three parts are fetched: the new
 searches for, and all entries of the opcodes that are rare in it. What has arrived by the deadline is kept.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The service behind the `backup` commands: lists and checks backups, and plans and runs changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta

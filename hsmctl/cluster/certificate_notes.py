@@ -11,8 +11,6 @@ parts. `merged_certificates(earlier, current, parts)` therefore adds the current
 drops earlier ones only for `parts`, those that were read completely.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace

@@ -10,8 +10,6 @@ process of being added or removed: a new HSM gets its users from an earlier snap
 change (reported in RadiumGu/pix-proxy-samples).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, replace

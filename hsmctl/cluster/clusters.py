@@ -3,8 +3,6 @@
 `results["cluster_id"]` is the plan's cluster, or the one that an earlier step has created.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Reads the facts for the guards that any plan can have: the hold, and a client host's view of the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Stores the results of tests of client hosts for `status`, and ends the problems that no test needs to end."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """Asks the client hosts how many HSMs they reach, as a sign of those HSMs' life. It needs no login."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar

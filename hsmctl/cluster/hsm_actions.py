@@ -9,8 +9,6 @@ ids of the new HSMs. `known_hsms` and `known_backups` are the ids, separated by 
 was sent.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Finds out afterwards whether HSMs had failed, also those that AWS has replaced since."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection
 from datetime import datetime, timedelta

@@ -4,8 +4,6 @@ Plans that add HSMs include the preconditions and warnings from `HsmQuota.check`
 that is too low before the first step runs.
 """
 
-from __future__ import annotations
-
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.creation_checks import hsm_quota_check

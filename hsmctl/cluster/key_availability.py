@@ -5,8 +5,6 @@ reads that option from the hosts' configurations, and stores the result in the c
 reports it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from hsmctl.aws.cluster import Cluster

@@ -1,7 +1,5 @@
 """Reads the backups and audit logs of a cluster on which no admin can log in. No login is tried."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """Declares how the files of a cluster's initialization are written: the CSR and the CA's files."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.base.errors import UsageError

@@ -4,8 +4,6 @@ This module gathers the settings, the journal's operations and the backups; `fin
 decides.
 """
 
-from __future__ import annotations
-
 import logging
 from datetime import datetime
 

@@ -5,8 +5,6 @@ replacement begins later, the operation ends early, and its sequel is such a pla
 was to be deleted last has failed.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import override
 

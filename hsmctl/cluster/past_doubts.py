@@ -1,7 +1,5 @@
 """Reads the key counts and audit logs of the last two weeks, to tell whether they put an HSM in doubt."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Finds the running operation that may explain what a check has seen; `rules/planned_change.py` decides."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from datetime import datetime

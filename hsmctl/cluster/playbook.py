@@ -1,7 +1,5 @@
 """Assembles the playbook for plans that change clusters and HSMs."""
 
-from __future__ import annotations
-
 from hsmctl.change.action import served_by
 from hsmctl.change.operations import Playbook
 from hsmctl.cluster.clusters import Clusters

@@ -4,8 +4,6 @@
 result or error, so one that fails does not hide the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -5,8 +5,6 @@ The checks themselves are in `rules/safety_checks.py`, and each is named by a `S
 Whether a deletion destroys the last copy of a key is decided in `sync`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta

@@ -5,8 +5,6 @@ this module, which attaches the matching change of the settings (`NewSettings`) 
 Nothing is written here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Gives commands the roster of a cluster, which knows the HSMs that AWS has put in the place of others."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, Hsm

@@ -7,8 +7,6 @@ from AWS's list and from recent failures in the journal, so that the plan avoids
 So `check_first_failure` keeps it, and the old address, until a later command or resume fails there too.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace

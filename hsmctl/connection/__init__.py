@@ -19,8 +19,6 @@ that are open already, and such an adapter keeps the settings of the connection 
 - `for_one_reading`: the copy has its own `account`, which caches AWS's replies, and its own `console`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace

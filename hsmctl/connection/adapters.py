@@ -3,8 +3,6 @@
 Each function imports its adapter, because boto3, paramiko and SQLite take long to load.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, ExitStack
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Chooses who logs in, reads passwords and other secrets from their sources, and keeps those that were typed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from copy import copy

@@ -3,8 +3,6 @@
 A cluster without an entry under `tokens` has an implied token: CloudHSM's PKCS#11 library on one of its client hosts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING

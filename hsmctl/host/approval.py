@@ -4,8 +4,6 @@
 it. `SigningKey` signs MFA and quorum tokens. `LoginGate` is how the PIN breaker sees every login.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager

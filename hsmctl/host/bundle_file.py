@@ -1,7 +1,5 @@
 """Declares how an approval bundle is written as an output file."""
 
-from __future__ import annotations
-
 from hsmctl.base.errors import UsageError
 from hsmctl.base.output_files import FileKind
 

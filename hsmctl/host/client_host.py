@@ -4,8 +4,6 @@
 commands and to open TCP connections from that machine. Deadlines are values of `time.monotonic()`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol

@@ -5,8 +5,6 @@ reaches its HSMs. Hosts are tried in order; when one stays silent, the next is s
 before any login, so neither a password nor a change is ever repeated on another host.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ KMS logs in as this crypto user while a custom key store is connected to the clu
 the user, and so lock KMS out of its keys. If the key stores cannot be listed, the checks refuse too.
 """
 
-from __future__ import annotations
-
 from hsmctl.aws.key_store_listing import AwsKeyStores
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, Unreachable

@@ -8,8 +8,6 @@ The result is a `LibrarySetup`, with which the library is started.
 only the cluster is known, and tries that cluster's hosts.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable, Sequence

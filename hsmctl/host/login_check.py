@@ -5,8 +5,6 @@ which needs no login, is read on a client host first, if one is configured. This
 process. A "gate" is a context manager around a login that can refuse it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -7,8 +7,6 @@ make.
 `console` is cloudhsm-cli on one host, and `lines` are its commands as they would be typed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ again only after it has worked in between. A host that was skipped without havin
 cloudhsm-cli, gets no notice.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ A sync check logs in as the context's `user`, and the setting `crypto_users` lis
 for no evident reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from hsmctl.aws.cluster import Cluster

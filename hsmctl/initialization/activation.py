@@ -5,8 +5,6 @@ operation's journal stores the sink, and every step reads the password from ther
 the operation. With the sink `prompt` it is typed instead, and kept nowhere (`typed_passwords.py`).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

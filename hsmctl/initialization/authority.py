@@ -4,8 +4,6 @@ Cluster initialization uses it without knowing where the CA's private key is kep
 cluster's trust anchor.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

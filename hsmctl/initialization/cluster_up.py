@@ -11,8 +11,6 @@ host activates the cluster and creates its users.
 password yet. Neither is true of a restored cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

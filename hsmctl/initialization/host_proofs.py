@@ -5,8 +5,6 @@ from its creation, and between initialization and activation anyone who reaches 
 obstacle becomes a failed precondition; what cannot be known becomes a warning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING

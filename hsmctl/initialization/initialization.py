@@ -7,8 +7,6 @@ the journal and to a readable transcript.
 The stored digests are compared with the cluster's current CSR, which changes if the first HSM is replaced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta

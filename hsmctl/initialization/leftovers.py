@@ -4,8 +4,6 @@ The leftovers are backups, stored passwords, security groups and their rules, an
 for the cluster.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, override

@@ -1,7 +1,5 @@
 """Judges how long a cluster's certificate and its trust anchor last. Neither can ever be replaced."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 
 from hsmctl.base.text_format import pluralize

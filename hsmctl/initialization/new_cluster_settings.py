@@ -6,8 +6,6 @@ carry the result, so that it can be saved in the cluster's section. A user, sour
 has is never replaced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hsmctl.aws.cluster import Cluster

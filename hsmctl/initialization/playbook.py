@@ -4,8 +4,6 @@ It combines the steps for clusters and HSMs with their safety checks, the update
 activation, and the report of what a deleted cluster leaves behind. `cluster up` extends it.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import override
 

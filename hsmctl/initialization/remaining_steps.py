@@ -7,8 +7,6 @@ Passwords are saved or typed before anything is bought. The client host is ready
 because from then until its activation anyone who reaches the HSM can take it over.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A certificate authority (CA) whose key is on a PKCS#11 token, for initializing a cluster."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hsmctl.base.time_limit import seconds_left

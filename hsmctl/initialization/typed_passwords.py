@@ -4,8 +4,6 @@ A typed password lives only in the process that asked for it, and the journal ha
 asks twice for one that it will set, and once for one that an earlier run has set and that it must log in with.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 

@@ -4,8 +4,6 @@ The steps that set up a client host or create a user build the plans of the `cli
 comes, and run those plans' steps directly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -10,8 +10,6 @@ about the main host.
 A "side" file is a configuration file that none of the SDK's configure tools writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

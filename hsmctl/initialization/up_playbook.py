@@ -1,7 +1,5 @@
 """Assembles the playbook of `cluster up`: its own steps, and its variants of those of other `cluster` commands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import override

@@ -6,8 +6,6 @@ When the command is run again, it calls `find_interrupted`. If that operation `i
 it is resumed if `should_resume` says so, and else replaced by the new plan if `may_replace` allows that.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster, ClusterState

@@ -1,7 +1,5 @@
 """What all steps of `integration apply` and `integration remove` share."""
 
-from __future__ import annotations
-
 from typing import ClassVar, override
 
 from hsmctl.change.action import Action

@@ -4,8 +4,6 @@ This module finds the integrations, gets the passwords of their crypto users, an
 each one on its host. The caller gets a list of findings (passed and failed checks) for each integration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

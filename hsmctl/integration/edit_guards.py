@@ -1,7 +1,5 @@
 """Refuses an update that would discard what somebody has added on the host, and no repair needs to discard."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

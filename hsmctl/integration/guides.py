@@ -5,8 +5,6 @@ The guides cover products that hsmctl cannot configure itself, such as IIS and V
 keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

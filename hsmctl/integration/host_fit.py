@@ -4,8 +4,6 @@ While `plans.py` plans `integration apply`, it calls these functions to add the 
 the path of the HSM library. Both return a changed copy, and write nothing to the host.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.base.errors import Conflict, UsageError

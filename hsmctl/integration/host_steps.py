@@ -4,8 +4,6 @@ They back up the files, write them, test the configuration, restart the service,
 on the host, `GuardedHost` rolls back the files and the service.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress

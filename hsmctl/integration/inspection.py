@@ -5,8 +5,6 @@ hsmctl wrote, the cluster, the keys and certificates, and the running service. h
 server signs the test handshakes, as it does for any other client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime

@@ -3,8 +3,6 @@
 In a plan, an empty `ServiceKey.certificate` means that a step will issue or request it.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import ssl

@@ -3,8 +3,6 @@
 A PIN on a host allows the use of every key of its user. An operator who names the user has decided that.
 """
 
-from __future__ import annotations
-
 from pathlib import PurePosixPath
 
 from hsmctl.base.command import Command, join_text

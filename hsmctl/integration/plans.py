@@ -4,8 +4,6 @@ Planning only reads: it merges the options into the record, inspects the host an
 preconditions and warnings. The steps are in `key_steps.py` and `host_steps.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace

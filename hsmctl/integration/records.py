@@ -5,8 +5,6 @@ through this module. Listing the records also notes their certificates, so that 
 the hosts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -7,8 +7,6 @@ as it will be once the integration's files are written.
 Each product has a parser, which is given a function to read files and returns `Listener`s.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath

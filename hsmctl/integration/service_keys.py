@@ -1,7 +1,5 @@
 """Reads and creates the keys of an integration on the HSM, logged in as the service's crypto user."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext

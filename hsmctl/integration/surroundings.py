@@ -4,8 +4,6 @@ These are the cluster, the configuration of the CloudHSM client, SELinux, and fo
 `integration apply` turns the findings into preconditions and warnings, and `integration check` prints them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 

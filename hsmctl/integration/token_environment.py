@@ -5,8 +5,6 @@ only the names, in `token_variables`. Planning, applying and checking look the v
 private file `environment` on the service's host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

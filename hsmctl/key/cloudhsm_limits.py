@@ -4,8 +4,6 @@ Key services call `check` with a method of `CloudHsmToken` (in `token/rules/clou
 reason and the fix, if the operation is unsupported. Tokens other than CloudHSM's always pass.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from hsmctl.base.errors import HsmctlError, UsageError

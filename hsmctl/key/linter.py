@@ -5,8 +5,6 @@ earlier sync checks say about when it was created. A source that cannot be read 
 rule unjudged and never lets it pass.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace

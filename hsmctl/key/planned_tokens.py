@@ -8,8 +8,6 @@ The *permanent* identity is the token's cluster id, or else its serial number, o
 here, so the *exact* identity has a digest of the token's address in its stead, and is otherwise the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 

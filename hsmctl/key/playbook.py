@@ -1,7 +1,5 @@
 """Collects the kinds of step of all key plans."""
 
-from __future__ import annotations
-
 from hsmctl.change.action import served_by
 from hsmctl.change.operations import Playbook
 from hsmctl.connection import Service

@@ -6,8 +6,6 @@ recognize the case, and otherwise let the original error through. `ckr` is the n
 an operation such as sign or unwrap.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Finds the key store or KMS key that a command with --if-missing would create."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 

@@ -4,8 +4,6 @@
 imported, or else the oldest. If the clusters or their history cannot be read, that never ends the command.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace

@@ -6,8 +6,6 @@ A secret key is wrapped with RSA-OAEP. A private key is too long for that: it is
 that key with RSA-OAEP, which is the format that KMS calls RSA_AES_KEY_WRAP.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta

@@ -5,8 +5,6 @@ has a backing key: an AES key in the cluster whose label is the KMS key's ARN. `
 to find missing backing keys and orphans whose KMS key is gone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta

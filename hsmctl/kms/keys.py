@@ -3,8 +3,6 @@
 Only keys in a CloudHSM key store and imported keys are changed here; `KmsOrigin` has just these two origins.
 """
 
-from __future__ import annotations
-
 import json
 import uuid
 from collections.abc import Callable, Mapping, Sequence

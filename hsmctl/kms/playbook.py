@@ -1,7 +1,5 @@
 """Collects what is needed to run the plans of the `kms` commands."""
 
-from __future__ import annotations
-
 from hsmctl.change.action import served_by
 from hsmctl.change.operations import Playbook
 from hsmctl.connection import Service

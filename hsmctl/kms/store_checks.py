@@ -5,8 +5,6 @@ Each requirement is returned as a `Precondition`, which `kms store show` and `pr
 A parameter `host` names the client host to ask, and None means any that serves the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

@@ -4,8 +4,6 @@ Unless the context names a place for it, a new password exists only in memory, b
 step that gives it to KMS. If an operation is resumed between the two, the password is set again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial

@@ -3,8 +3,6 @@
 KMS checks its own requirements too, so one that could not be checked is only a warning: it must not prolong an outage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta

@@ -7,8 +7,6 @@ A command that has a result prints it as one JSON object (`logs` prints plain te
 `{"error": {"what", "why", "hint", "exit_code"}}` and exits with that code.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

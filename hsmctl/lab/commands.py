@@ -4,8 +4,6 @@ Each command runs in a short-lived process, and `__main__.py` prints its result 
 over HTTP to the supervisor. Heavy modules are imported inside the functions that need them, to keep the commands fast.
 """
 
-from __future__ import annotations
-
 import json
 import platform
 import select

@@ -6,8 +6,6 @@ the lab's commands read it. A running lab reserves its network by binding a sock
 a machine.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import secrets

@@ -5,8 +5,6 @@ context`: it goes through an AWS profile, so that hsmctl treats the lab like rea
 profile, or the environment variables of `lab env`.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Mapping, Sequence

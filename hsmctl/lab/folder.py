@@ -5,8 +5,6 @@ the lab's commands, its daemon (the supervisor) and the HSM processes. Clients r
 layers, "outer" and "inner".
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

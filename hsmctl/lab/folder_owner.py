@@ -5,8 +5,6 @@ files to find and end them. A file contains the owner's pid and start time; the 
 process with the same pid.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

@@ -5,8 +5,6 @@ calls `harden`, which sets users and policies directly on each HSM. The admins' 
 lab's `secrets` folder, and the CA of the client certificates in its `ca` folder.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import replace

@@ -6,8 +6,6 @@ keys, CloudHSM takes its daily backup, and an operator copies it. The events are
 Names that end in `_AGE` are seconds before the present.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 import time

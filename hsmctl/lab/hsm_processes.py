@@ -4,8 +4,6 @@ Each emulated HSM is a process. The API (`aws/cloudhsm.py`) orders one from the 
 `HsmPlace`, and derives the HSM's AWS state from the `ProcessState` that it gets back.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

@@ -9,8 +9,6 @@ host, so that connection tests agree with the analysis. The lab's own connection
 with `tls:`, are never blocked.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable, Collection, Mapping, Sequence

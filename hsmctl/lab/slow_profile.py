@@ -7,8 +7,6 @@ change while the lab runs.
 The "tunnel" stands in for SSH through Session Manager.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ requests of the lab's own commands.
 CloudHSM, parts of KMS and the network are emulated by the lab itself. Every other AWS request goes to the library moto.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -4,8 +4,6 @@
 `SupervisorCalls.calls`. A handler takes the request's JSON object and returns that of the reply.
 """
 
-from __future__ import annotations
-
 import secrets
 import threading
 from collections.abc import Mapping, Sequence

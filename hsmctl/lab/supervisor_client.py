@@ -4,8 +4,6 @@
 a "control call": a named request with JSON arguments, which `supervisor_calls.py` handles.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ They run as threads of the lab's daemon and give checks and metrics a cluster th
 any client does, so injected faults affect them too.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 import secrets

@@ -6,8 +6,6 @@ cloudhsm-cli over SSH. Each round makes a new plan from the state of the cluster
 where it stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta

@@ -5,8 +5,6 @@ tables. Each step has one action: print text, inject a fault, create a key, wait
 from 1 in the order of the columns of `sync check` (by zone, then id), so a scenario works in every lab.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Any, assert_never

@@ -4,8 +4,6 @@ The lab is a separate program that prints JSON; `io/lab_program.py` converts tha
 lab` commands print them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ cluster's exposure, the result of `net exposure`: the network interfaces and add
 HSMs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

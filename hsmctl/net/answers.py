@@ -5,8 +5,6 @@ them into as few queries as possible and sends those in parallel. The responses 
 for each resource kind; a query that failed is reported as a "hole" (`MissingData`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Tests from each client host which HSMs it reaches now. Unlike `net probe`, it stores results only on request."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 

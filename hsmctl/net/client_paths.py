@@ -4,8 +4,6 @@ The verdicts come from the AWS network configuration; a stored connection test (
 that add or delete HSMs use the result to check that no client is cut off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import partial

@@ -8,8 +8,6 @@ Queries are sent in rounds: `next_queries.py` lists the objects that the respons
 all its queries at once, grouped by kind. The number of calls depends on the number of paths, not on the number of HSMs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace

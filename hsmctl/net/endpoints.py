@@ -5,8 +5,6 @@ functions here match a client, given as an AWS id, an address or an address rang
 snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 

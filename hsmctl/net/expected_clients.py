@@ -4,8 +4,6 @@ A host that is known to serve another cluster is not expected to reach this one.
 false alarms.
 """
 
-from __future__ import annotations
-
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.base.settings.entries import ClientEntry

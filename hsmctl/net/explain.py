@@ -7,8 +7,6 @@ The document is parsed JSON with `client` (or `clients`), `hsm` and `hsms`, `por
 and `snapshot` with the describe_* responses. Other keys are ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 

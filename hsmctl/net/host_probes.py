@@ -4,8 +4,6 @@ An HSM of a dual-stack cluster has an IPv4 and an IPv6 address, and a host that 
 host's configuration says which kind it uses. Without one, its `source` decides, as in `net explain`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 
 from hsmctl.aws.cluster import Cluster

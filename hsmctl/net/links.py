@@ -1,7 +1,5 @@
 """Finds the network links that each client depends on, and reads their last day from CloudWatch."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime

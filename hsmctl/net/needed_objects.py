@@ -5,8 +5,6 @@ path, such as a VPC or a transit gateway. The method adds all resources that are
 here calls AWS: "ask for" means adding to the set, which the collector then turns into queries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 

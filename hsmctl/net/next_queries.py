@@ -12,8 +12,6 @@ have it yet, so the path is followed further in the next round.
 `ends.members` is set for `net exposure`, which also needs the members of the security groups that the HSMs allow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from itertools import product
 

@@ -6,8 +6,6 @@ snapshot's sections (AWS's rows by resource kind) to `drop_incomplete_sections`,
 and reports what is missing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from hsmctl.net.answers import MissingData

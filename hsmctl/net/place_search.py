@@ -4,8 +4,6 @@ It searches networks that no route of the HSMs leads to. Their answers stay out 
 a denied region changes no verdict. Only a place that is found is then read like any other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

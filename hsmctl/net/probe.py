@@ -5,8 +5,6 @@ delays the others. A client host that does not answer is tried once, and all its
 results are stored in the cluster's history, where `status` and the safety checks of plans read them.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing

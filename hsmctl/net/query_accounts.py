@@ -5,8 +5,6 @@ otherwise another account that can see the resource. `NetCollector` makes a new 
 queries, because each round reveals more owners.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from functools import cached_property

@@ -5,8 +5,6 @@ cluster's own security group are left out, because the group may not exist yet. 
 addresses and ids such a rule could name the client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ A cluster that is restored from a backup has the passwords of that time, so the 
 were kept. And when a stored password is refused, its last change may explain why.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

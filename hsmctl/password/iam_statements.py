@@ -5,8 +5,6 @@ secrets and parameters that it needs. A rotation keeps the pending password and 
 parameters, whose names have a suffix, so those get statements too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ The lab never shows these passwords, so nobody could type them. The terminal UI 
 one from, and the command line for the admin's.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.change.rules.operation import StepState
 from hsmctl.change.rules.plan import Step

@@ -4,8 +4,6 @@ A new password is saved and read back before it is set on the HSMs, so that it c
 the password is typed.
 """
 
-from __future__ import annotations
-
 import secrets
 import string
 from collections.abc import Callable, Iterator

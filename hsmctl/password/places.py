@@ -11,8 +11,6 @@ Three settings name passwords: `password` for the crypto user in `user`, `passwo
 `password` of each entry in `tokens`, the list of PKCS#11 tokens.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

@@ -10,8 +10,6 @@ A pending password belongs to the operation (the recorded change) that saved it 
 pending password is ever set, because it may be an earlier one that has leaked.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 from contextlib import suppress

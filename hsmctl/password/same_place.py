@@ -5,8 +5,6 @@ looked up, so equal places can be spelled differently. `PasswordPlaces` uses the
 share a password.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 `hsmctl doctor` shows the result. The passwords are only fetched. No login is tried, so no user can be locked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Somebody counts as an author only if their event names the changed object, has s
 `rules/snapshot_kinds.py` declares for this change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

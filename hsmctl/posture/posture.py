@@ -6,8 +6,6 @@ fact that cannot be read makes its rules unknown, and does not affect the others
 key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from datetime import datetime, timedelta

@@ -5,8 +5,6 @@ Each measuring method gets a `LimitUse` that has only the limit's name, value an
 and, where there is a history, a forecast. The limits are those of the user guide's page AWS CloudHSM quotas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import timedelta

@@ -7,8 +7,6 @@ If the host's cloudhsm-cli accepts a second configuration file (`own_file`), its
 the temporary cluster is added to the regular file while it is read, with the documented `configure-cli add-cluster`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -5,8 +5,6 @@ it, so it can be repeated after a crash. It keeps retrying while AWS does not re
 that is left behind costs money. A failed safety check is not retried, and ends the step.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from dataclasses import dataclass
 from datetime import timedelta

@@ -8,8 +8,6 @@ message of a failed step; it comes with `restored` set to `no` if AWS could not 
 the advice in `fix`. `result` is the sentence with the verdict.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace

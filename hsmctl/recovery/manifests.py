@@ -4,8 +4,6 @@
 compares a restored backup with it. The journal records each signing key, so that the key is trusted later.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime

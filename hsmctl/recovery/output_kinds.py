@@ -1,7 +1,5 @@
 """Describes the manifest file that `recovery manifest --out` writes, for hsmctl's checks on output files."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.base.errors import UsageError

@@ -6,8 +6,6 @@ that is best prepared to take over. Each `judge_…` function of `rules/proof.py
 read here into findings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import timedelta

@@ -4,8 +4,6 @@
 `Outcome`, a value or an error, so that one slow or failing source does not hide the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from hsmctl.base.clock import Clock

@@ -4,8 +4,6 @@ Everything is read in parallel under one time limit. `rules/what_if.py` then wor
 loss of an HSM, a zone or the region would mean.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from hsmctl.aws.cluster import Cluster

@@ -5,8 +5,6 @@ that only read go on with this machine's copy and a warning (`optional`). Change
 lock or hold cannot be seen. In an emergency, `team offline` allows changes for a limited time (`unless_offline`).
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence

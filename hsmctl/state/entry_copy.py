@@ -7,8 +7,6 @@ The copy need not begin with entry 1. A new machine starts from the bucket's sum
 only entry 900 and later ones. Older entries are added when a command needs them.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 

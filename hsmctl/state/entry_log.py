@@ -10,8 +10,6 @@ machine without a copy begins with the bucket's summary, and downloads older ent
 records.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress

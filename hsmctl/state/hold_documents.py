@@ -4,8 +4,6 @@
 not simply removed, because a release that was queued offline could then arrive late and remove a newer hold.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import timedelta

@@ -7,8 +7,6 @@ Targets are stored in the history under the name of the context. They are not sh
 each operator's settings can name the hosts differently.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ folder, and does not let hsmctl try them again. That does not protect a schedule
 each time, so this module warns such a job. `SharedLogins` is the counterpart for a team.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterator

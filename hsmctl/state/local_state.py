@@ -4,8 +4,6 @@ The connection uses `LocalState` unless the context names a team's S3 bucket; th
 and builds on these. Each part is imported and created when it is first used, so that a command starts quickly.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path

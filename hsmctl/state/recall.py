@@ -4,8 +4,6 @@
 tables, as `checks` and `problem_rows`; those are converted here, so that no known problem is lost in an upgrade.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from datetime import datetime

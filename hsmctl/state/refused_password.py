@@ -1,7 +1,5 @@
 """The stored form of a refused password: its id names the user and the place of the password."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from hashlib import sha256
 

@@ -4,8 +4,6 @@ Only the service that has read the cluster may call these functions, never a com
 stored once, however it was asked for.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace

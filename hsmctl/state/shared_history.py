@@ -8,8 +8,6 @@ Everything is stored on this machine first. While the bucket fails, commands war
 unsent goes out with a later command. `with self._bucket.optional(...)` turns an error in its block into that warning.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Mapping

@@ -4,8 +4,6 @@
 hold back after a colleague has released it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ state folder, each of these files becomes the shared journal's document `ceremon
 team's document takes precedence over the local file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from pathlib import Path
 

@@ -8,8 +8,6 @@ Reads fall back to this machine's copy, with a warning.
 The journal also carries *documents*: named texts, such as holds, of which the latest counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime

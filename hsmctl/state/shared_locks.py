@@ -8,8 +8,6 @@ A living process can lose its lease too, for example if its laptop sleeps or a c
 operation therefore calls `confirm` before each step, and stops if the lease is gone.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

@@ -9,8 +9,6 @@ checksum that one in 4,096 guesses fits. Viewers must learn nothing of an admin'
 whole source. Nothing is derived from any other password.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -8,8 +8,6 @@ that belong to this context are queued for upload when the journal is next synch
 the bucket existed protects the cluster from colleagues too.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable

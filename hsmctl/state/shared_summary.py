@@ -8,8 +8,6 @@ later entries are always read. So an outdated summary is harmless, and versions 
 bucket.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from datetime import timedelta

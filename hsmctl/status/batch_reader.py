@@ -5,8 +5,6 @@ those of `hsmctl status`. What rarely changes, the caller's account and each clu
 minutes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import NamedTuple

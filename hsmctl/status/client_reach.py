@@ -5,8 +5,6 @@ It runs the analysis of `net explain` on the VPC's routes, security groups and A
 *source* (where their traffic comes from, such as an instance or a security group) can be analysed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Names the backup that has the keys of a deleted cluster, wherever an operator could take that cluster for gone."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ remember its name, subnets and retention. Once a deletion was reported, this mac
 alarm does not end when the last backup goes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial

@@ -7,8 +7,6 @@ operator gets one list of problems.
 Unlike a plain status this logs in to the HSMs, as `sync check` does. It changes nothing and uses no key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace

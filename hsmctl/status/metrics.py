@@ -5,8 +5,6 @@ never waits for AWS; it gets the last collection and its age. `metrics write` co
 defined in `rules/metrics.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from datetime import timedelta

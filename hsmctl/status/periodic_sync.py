@@ -7,8 +7,6 @@ Whether a cluster is due is read from that history too, so a recent check by an 
 unless it saw less. Nobody is there to answer a prompt, so only stored passwords are used.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime, timedelta

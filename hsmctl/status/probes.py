@@ -6,8 +6,6 @@ A *probe* asks for the metrics of one cluster, or of one region, so that several
 reading of a region's list of clusters.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

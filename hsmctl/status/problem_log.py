@@ -3,8 +3,6 @@
 A problem that cannot be seen for a while has not ended, and does not begin again afterwards.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ Each region has a thread of its own, so a region that hangs delays no other. `Pa
 to AWS.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import copy_context

@@ -1,7 +1,5 @@
 """Starts the exporter's sync checks on time, in a thread of their own, so that they do not wait for a collection."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

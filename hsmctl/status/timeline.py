@@ -7,8 +7,6 @@ listing the log streams, for example, yields a query for each HSM. `rules/timeli
 The service also warns, in a plan, if somebody else has recently changed the same cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@
 is listed: an interrupted `cluster create` may have no cluster yet, and an operation on a token never has one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 

@@ -8,8 +8,6 @@ search, or if too many searches are needed.
 A *template* maps attribute names to the values to search for, as in `{"label": b"db-kek"}`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@
 the user is not locked.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 

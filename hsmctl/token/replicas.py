@@ -4,8 +4,6 @@ A replica is usually a PKCS#11 token that an *entry* under `tokens` in the setti
 a whole cluster as one token. In the lab each HSM is a replica.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import replace

@@ -7,8 +7,6 @@ cached, so none is verified twice.
 `fits` verifies one signature, and `certify` extracts the public point from a certificate.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor

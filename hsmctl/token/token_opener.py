@@ -8,8 +8,6 @@ The functions below the class serve such tasks: they find a key by name, identif
 mechanism.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The UI's forms for `user create` and `client add`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Layout, Pick, first

@@ -5,8 +5,6 @@ admins use MFA, and `with_admin_fields` wraps the form's `Layout` accordingly. T
 which approvers sign the request.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import replace

@@ -5,8 +5,6 @@ Such a command may have `Blank` words that the user must supply: a value such as
 `frame/settings_prompt.py` opens the form on ctrl+s.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 The forms show what the new HSMs cost.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The UI's form for `sync diff`, which compares the keys of two clusters or PKCS#11 tokens."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.app.form_fields import Layout, Pick

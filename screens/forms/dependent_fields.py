@@ -5,8 +5,6 @@ The two tables here declare those relations; `generated.py` calls `hide_if_irrel
 press.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

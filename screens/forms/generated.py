@@ -4,8 +4,6 @@ It has a field for each parameter that the screen has not filled in, with the re
 to those that fit the other values, and fields without effect are hidden.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.app.form_choices import narrow_choices

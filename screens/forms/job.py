@@ -18,8 +18,6 @@ A layout must always return the same fields in the same order, and marks as `hid
 current values. A field that the job leaves out is not asked for, and keeps the value that the screen filled in, if any.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

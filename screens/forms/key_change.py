@@ -3,8 +3,6 @@
 If the keys were typed instead of selected, the command's generated default form is used.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first

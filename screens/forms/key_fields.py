@@ -1,7 +1,5 @@
 """Helpers for the UI's forms of `key` commands: the selected keys, free labels and file names, field order."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection

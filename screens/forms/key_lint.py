@@ -4,8 +4,6 @@ After every key press it builds a `Key` as the form's values would create or cha
 key lint`. For each broken rule, a remark appears below the field that causes it.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ The forms suggest an output file name that is not taken. Without a selected key,
 used.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import PurePath
 

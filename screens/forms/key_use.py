@@ -5,8 +5,6 @@ Without a selected key, the generated form is used as it is.
 The forms offer only what fits the key's type.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 The field `by` names the wrapping key, and offers only the listed keys that allow the operation.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 The forms suggest a free label, and show only the fields that fit the chosen key type or the content of the file.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 In a shell, the place `prompt` means that the password is typed. No form shows that word.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first

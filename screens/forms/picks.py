@@ -4,8 +4,6 @@
 settings, from AWS, or from what the screen has listed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The generated forms that also say what must exist before their command can run."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.app.form_fields import Layout

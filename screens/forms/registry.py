@@ -4,8 +4,6 @@ A command without an entry in `JOBS` gets a layout that is generated from its op
 two, and adds what all forms share.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

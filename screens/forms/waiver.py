@@ -4,8 +4,6 @@ Each accepted finding becomes a `Waiver` in the context's settings: a rule id, t
 end date. Audits then list the finding as accepted. Unlike most forms, this one runs no shell command.
 """
 
-from __future__ import annotations
-
 import glob
 from collections.abc import Sequence
 from dataclasses import replace

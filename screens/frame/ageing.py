@@ -1,7 +1,5 @@
 """Takes the ticks from a screen whose reading has become old, so that no view has to remember that."""
 
-from __future__ import annotations
-
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.widgets.span_painter import OUTDATED
 

@@ -3,8 +3,6 @@
 The values come from the settings and from data that the UI already has; nothing is requested from AWS or an HSM.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 

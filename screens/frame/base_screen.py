@@ -7,8 +7,6 @@ A screen draws from the session's shared snapshot, a `FleetState`, and may read 
 base class `DataScreen` declares what it shows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any

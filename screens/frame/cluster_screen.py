@@ -5,8 +5,6 @@ token. Screens that always have a cluster derive from `ClusterBaseScreen`. Both 
 `session.fleet`, the latest data about all clusters of the context, so its state and HSMs stay current.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

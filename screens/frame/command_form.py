@@ -12,8 +12,6 @@ it, and it was made up on the spot for a shell command that the user typed in fu
 The app calls `open_form`.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future

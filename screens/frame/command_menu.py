@@ -4,8 +4,6 @@ Each `BaseScreen` has one `CommandMenu`. A screen's `commands` are those that al
 its own, whose names and keys take precedence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 

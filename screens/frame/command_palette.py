@@ -3,8 +3,6 @@
 The palette searches their names and help texts. Each hit is one line with the keys, the name and the help.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 

@@ -4,8 +4,6 @@
 passes an entered command to the `CommandRunner`. Accepted lines are saved in the history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

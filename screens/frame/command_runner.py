@@ -6,8 +6,6 @@ current screen does not, it is *handed over* to the screen that does. Before a c
 is asked to allow changes, unless they are already allowed (the session is *armed*).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

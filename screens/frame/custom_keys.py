@@ -4,8 +4,6 @@ It maps a command's name to key names. Only a command that has a default key can
 checked before the UI starts.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from difflib import get_close_matches

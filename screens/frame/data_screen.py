@@ -8,8 +8,6 @@ The app can show several sessions at once, and `hsmctl_app.sessions` merges thei
 The *verdict* is the banner above the table, and the *key line* is the footer that lists commands with their keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Decides which keys must wait for a screen's list, because they would act on a row that nobody has seen yet."""
 
-from __future__ import annotations
-
 from textual.events import Key
 
 from hsmctl.screens.frame.data_screen import DataScreen

@@ -4,8 +4,6 @@ Existing files are never overwritten. In CSV, a cell that a spreadsheet would re
 apostrophe, because anybody can choose the label of a key (OWASP, CSV Injection).
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

@@ -6,8 +6,6 @@ open a screen or a filled-in form. A step that the UI cannot run, such as an `aw
 clipboard.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import replace

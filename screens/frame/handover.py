@@ -5,8 +5,6 @@ message. The command may need a selected row, so `BaseScreen` parks the message 
 a worker changes state.
 """
 
-from __future__ import annotations
-
 from hsmctl.screens.frame.command_menu import CommandMenu
 from hsmctl.screens.frame.command_prompt import CommandPrompt
 from hsmctl.screens.frame.command_runner import CommandRunner, HandedOver

@@ -3,8 +3,6 @@
 Both commands need a reason. If none was typed, a window explains the effect and asks for one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING

@@ -8,8 +8,6 @@ the tabs of one cluster or token, such as OVERVIEW, KEY, SYNC and CLUSTER, which
 is lowest. The app remembers whose tabs were shown last, in `last_cluster` and `last_token`; FLEET clears both.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.frame.data_screen import DataScreen, screen_of_problem

@@ -3,8 +3,6 @@
 Commands act in the context and region of the selected row, so `session` changes as the cursor moves.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from textual import on

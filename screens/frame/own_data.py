@@ -3,8 +3,6 @@
 The screen reads it in the background, or takes it from a check or the status. The newest reading replaces the last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from functools import partial

@@ -7,8 +7,6 @@ A `WaitWindow` covers the screen throughout, so that keys typed early reach the 
 call `confirm_and_apply`; an interrupted operation goes through `confirm_and_resume`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex

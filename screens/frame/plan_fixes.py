@@ -4,8 +4,6 @@ If the UI can run the command in a failed check's fix on top of the window, thro
 it becomes a `PlanFix`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

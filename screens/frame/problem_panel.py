@@ -4,8 +4,6 @@ Below the selected row it shows an explanation and the keys that deal with the p
 rows are public so that other tables of problems look the same.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from datetime import datetime

@@ -3,8 +3,6 @@
 A class is imported only when it is first needed, which keeps the start of the UI fast.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from importlib import import_module
 from typing import Any

@@ -5,8 +5,6 @@ or a finding of a sync check. It also follows *news*: an operation has finished 
 News causes no login until the operator opens the screen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from datetime import datetime, timedelta
 

@@ -4,8 +4,6 @@ This suits rows such as hosts or tokens, each of which must be asked by itself. 
 answer. `own_data.py` is the counterpart for a screen that makes a single read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable
 from datetime import datetime
 from functools import partial

@@ -4,8 +4,6 @@ Each `BaseScreen` has one `RowFilter`. It mounts and removes the `FilterLine` wi
 and shows how many rows match. The table does the matching.
 """
 
-from __future__ import annotations
-
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.widgets.prompt import FilterLine
 

@@ -3,8 +3,6 @@
 `BaseScreen` calls `ScreenBars.update` every second and after new data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 

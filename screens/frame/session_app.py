@@ -8,8 +8,6 @@ the abstract methods.
 To *look* is to read the clusters from AWS, and whatever else is due.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from abc import abstractmethod

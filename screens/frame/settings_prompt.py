@@ -4,8 +4,6 @@ If an error or a plan advises `hsmctl config set …`, its window offers ctrl+s.
 values are saved in the configuration file, or kept until the UI quits if the file lacks the context.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace

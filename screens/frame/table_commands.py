@@ -4,8 +4,6 @@ The order and the hidden columns are saved in the preferences under the table's 
 mounted.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any

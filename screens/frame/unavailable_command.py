@@ -5,8 +5,6 @@ A line can name a command of the current screen, of another screen, or any shell
 `why_unavailable` and `why_refused` word the reason for menus and warnings.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 

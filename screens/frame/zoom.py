@@ -4,8 +4,6 @@ Each further press moves on to the next panel, and after the last one the normal
 `Screen.maximized`.
 """
 
-from __future__ import annotations
-
 from textual.screen import Screen
 from textual.widget import Widget
 

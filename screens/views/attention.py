@@ -3,8 +3,6 @@
 The screen reads nothing itself: it shows the problems that its `SessionGroup` has collected in `fleet`.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import ClassVar
 

@@ -3,8 +3,6 @@
 The banner rates the newest backup, copy and drill.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Sequence
 from datetime import date, datetime, timedelta

@@ -4,8 +4,6 @@ The screen checks each host in the background, as `hsmctl client check` does, an
 probe is called a test on the screen.
 """
 
-from __future__ import annotations
-
 from asyncio import Semaphore
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime

@@ -4,8 +4,6 @@ It runs the checks of `hsmctl integration check` on the context's client hosts a
 other `hsmctl integration` commands open as forms.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import ClassVar
 

@@ -4,8 +4,6 @@ Stores and keys share one table, so both are converted to `KmsLine` rows. The `h
 are filled in from the selected row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar

@@ -5,8 +5,6 @@ Their effects show on the other screens. Unlike real changes, these need no `:ar
 real cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

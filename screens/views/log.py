@@ -4,8 +4,6 @@ Only an operation's `operation-started` record holds the plan, so `Record` links
 describe its step.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ cause. In Prometheus a match must also last for the time `after`, which is shown
 `FILES` are the commands that write the files for Prometheus and Grafana.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime

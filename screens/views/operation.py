@@ -5,8 +5,6 @@ The list merges three sources into `OperationEntry` rows: the journal, which inc
 plan.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The screen of `hsmctl posture check`: audit rules for a cluster and its AWS account, with their results."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import ClassVar

@@ -4,8 +4,6 @@ It merges three *parts*, listed in `_PARTS`: the results of `hsmctl recovery`, `
 Each is read in its own background worker and appears when it is ready.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime

@@ -5,8 +5,6 @@ change a cluster at the same time. This screen shows what `hsmctl team status` r
 lock or work offline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from typing import ClassVar

@@ -8,8 +8,6 @@ By identity, `_facts.outcomes` has the last result of each token (`Ok` or `Faile
 that are being read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from functools import partial

@@ -3,8 +3,6 @@
 The data comes from `cloudhsm-cli` on a client host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta

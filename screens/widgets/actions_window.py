@@ -4,8 +4,6 @@ A screen passes in `Offer`s: each is a UI command with its keyboard keys and, in
 run. Unavailable entries are dimmed and show that reason. The window closes before it runs the chosen command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import ClassVar
 

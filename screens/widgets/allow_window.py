@@ -4,8 +4,6 @@ The UI is read-only until the operator *arms* it; `Arming` holds that state. In 
 reason, which goes into the journal. Each change must still be confirmed separately.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from textual import on

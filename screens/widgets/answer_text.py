@@ -1,7 +1,5 @@
 """Formats the result of a command that was run from a form, for the window that shows it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from hsmctl.app.form_fields import FormAnswer, ResultSummary

@@ -1,7 +1,5 @@
 """Formats a request for quorum approval: who has signed it, and how much time is left."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 

@@ -4,8 +4,6 @@ Such a change writes a request file, which other admins sign with a command. The
 shows who has signed, and lets the operator copy the command or sign here. Closing the window leaves the change running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import ClassVar

@@ -4,8 +4,6 @@ A verdict is a `Mark` (a status symbol), a word such as "healthy", and a sentenc
 `verdict_lines` and pass the lines to their `Banner`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from textual.geometry import Size

@@ -5,8 +5,6 @@ the right screen. It also decides how the app ends after a bug or a lost termina
 parts of Textual's `App`.
 """
 
-from __future__ import annotations
-
 from signal import SIGHUP
 from typing import TYPE_CHECKING
 

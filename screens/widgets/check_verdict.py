@@ -1,7 +1,5 @@
 """Turns a sync check into short texts for several screens."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster

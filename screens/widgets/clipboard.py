@@ -4,8 +4,6 @@ The text is sent to the terminal as an escape sequence, which the terminal may i
 also piped to a clipboard program such as `pbcopy` or `xclip`, whose exit code shows whether it worked.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from contextlib import suppress

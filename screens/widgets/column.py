@@ -3,8 +3,6 @@
 Screens declare `TableColumn`s, and the `Table` widget calls `lay_out`. The text functions are used by all panes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from textwrap import wrap

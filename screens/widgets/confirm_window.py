@@ -12,8 +12,6 @@ The first required field has the focus, and Enter applies the plan or says why i
 password and a changed plan. New passwords are asked for last, in a `NewPasswordWindow`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ A screen gives the widget a function that returns lines for a size; the widget c
 `update`. A *fact* is a (name, value) pair.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, repeat, zip_longest
 from typing import Self

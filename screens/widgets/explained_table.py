@@ -4,8 +4,6 @@ The problem lists use it to expand the selected problem. It overrides the method
 rows, because the explanation pushes the later rows down. `self._shown` is the base class's list of visible items.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Sequence
 
 from textual.geometry import Size

@@ -4,8 +4,6 @@ Where a function takes `runnable`, that callback adds the context's options to t
 in a shell.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from textual.geometry import Size

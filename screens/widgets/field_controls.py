@@ -4,8 +4,6 @@
 `RadioSet` and `Checkbox`. A `Choice` has a fixed pool of buttons, which it relabels when its options change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import ClassVar, NamedTuple
 

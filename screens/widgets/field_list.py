@@ -8,8 +8,6 @@ comes out for good once it is needed. Textual cannot give a widget another paren
 its rows follow it.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Collection, Iterator, Sequence

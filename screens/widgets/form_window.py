@@ -7,8 +7,6 @@ time limit ends, the caller gets a future and shows the result later.
 What runs is what was shown: `_draw` keeps the values from which it made the shell command, and `send` runs only those.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ A `Span` is a text and its `TextRole`, and `Spans` is one line of them. A role i
 which `hsmctl.tcss` colours for each theme. Text in spans is never read as markup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from enum import StrEnum
 

@@ -5,8 +5,6 @@ A *row* is an item that the cursor can select. A *line* is a row or a group's he
 lines to rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from textual.strip import Strip

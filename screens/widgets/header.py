@@ -5,8 +5,6 @@ The screen supplies the content of both. A click on either posts `KeyLine.Chosen
 runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
 from typing import NamedTuple

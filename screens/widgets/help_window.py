@@ -1,7 +1,5 @@
 """The help window that `?` opens: the screen's commands, the table keys, the filter syntax and the symbols."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import ClassVar
 

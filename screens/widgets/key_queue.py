@@ -9,8 +9,6 @@ that window. A key that needs a row of a list is held back in the same way until
 are discarded, a message says so.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence

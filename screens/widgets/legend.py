@@ -1,7 +1,5 @@
 """Builds the legend that explains the status symbols (`Mark`s), for the bottom of a detail pane."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hsmctl.base.marks import SIGNS, Mark

@@ -4,8 +4,6 @@ The Overview tab, the HSMs tab and the HSM screen pass it one `Sample` for each 
 class `-silent`, while the values are too few or too constant to be worth a plot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """The window that asks for a plan's new passwords, after the plan is confirmed and before its first step."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import ClassVar
 

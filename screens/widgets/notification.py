@@ -4,8 +4,6 @@ Textual creates a toast some time after it has checked the notification's expiry
 toast's timer is negative and loops forever. `BaseApp` therefore replaces each notification with a `TimelyNotification`.
 """
 
-from __future__ import annotations
-
 from textual.notifications import Notification
 
 _SHORTEST_SECONDS = 0.1

@@ -4,8 +4,6 @@ Commands without a plan appear too, if their window was closed before they finis
 operations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 

@@ -1,7 +1,5 @@
 """Textual's command palette with a fix for clicks during a resize. `BaseApp` opens it instead of the original."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from textual.command import CommandPalette

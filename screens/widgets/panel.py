@@ -4,8 +4,6 @@ Sizes and directions are set in the style sheets, which select these classes by 
 below.
 """
 
-from __future__ import annotations
-
 from typing import Self
 
 from textual.content import Content

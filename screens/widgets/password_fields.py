@@ -3,8 +3,6 @@
 Each `SecretQuestion` stands for one password. A new password is typed twice, because no login can test it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from textual.containers import HorizontalGroup

@@ -5,8 +5,6 @@ On the command line, services prompt at the terminal through `connection.ask`. T
 `state/background/asking.py` says which work may ask.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, ClassVar

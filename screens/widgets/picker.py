@@ -5,8 +5,6 @@ Tab keys. If `field.several` is set, the text holds several values separated by 
 last. `_cursor` is the index of the highlighted entry of the list, or None if there is none.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 

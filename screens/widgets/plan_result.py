@@ -1,7 +1,5 @@
 """Formats how a plan ended, for the window that shows the result of a change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hsmctl.base.marks import Mark

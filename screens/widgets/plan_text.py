@@ -4,8 +4,6 @@ A *final* step is one that cannot be undone. `done` always holds the numbers of 
 finished, and *pinned* text stays visible while the plan scrolls.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Draws bar charts of CloudWatch values, and gauges, with block characters."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from math import ceil

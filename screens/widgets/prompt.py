@@ -4,8 +4,6 @@ The widgets only edit text and post messages. The screen mounts them on demand, 
 filter. Textual's `Input` is imported late, because the first frame does not need it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, ClassVar

@@ -4,8 +4,6 @@ It lists each running operation with the shell command that resumes it, and each
 known yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import ClassVar
 

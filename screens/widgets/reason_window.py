@@ -4,8 +4,6 @@ It is for changes that have no plan of steps, such as abandoning an operation. T
 makes the change once it gets the reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import ClassVar
 

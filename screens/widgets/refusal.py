@@ -1,7 +1,5 @@
 """`Refusal`, the failed checks of a plan, of which its window shows one at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 `room` is the size of the pane. The rows come first, so that they do not move when the notes below them change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from textual.geometry import Size

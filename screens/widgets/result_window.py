@@ -3,8 +3,6 @@
 Ctrl+S reveals an input with a suggested file name.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime

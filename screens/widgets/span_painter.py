@@ -4,8 +4,6 @@
 screen, whose style comes from the style sheet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from rich.segment import Segment

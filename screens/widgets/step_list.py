@@ -12,8 +12,6 @@ The list is a `Table`, and so has a cursor, a filter and saving, but it draws th
 one step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Sequence
 
 from textual import events

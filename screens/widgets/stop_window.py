@@ -4,8 +4,6 @@ The change goes on while the window is open, so the text follows it from step to
 the effects are shown, or have been declared unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import ClassVar

@@ -1,7 +1,5 @@
 """Where Tab leads in a plan's window, and what the window's last line says about it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from textual.screen import Screen

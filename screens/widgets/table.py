@@ -8,8 +8,6 @@ that a command cannot hit the wrong row.
 `sorted_by` and `filter_texts` are slow with many items; they use no widget, so they can run on a thread.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from dataclasses import dataclass

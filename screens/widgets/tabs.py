@@ -4,8 +4,6 @@ Each tab is a `UiCommand` that opens a screen, and a screen is named by its *nou
 as text, because Textual's `Tabs` has a widget for each and fails if its screen is closed while it opens.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 `BaseApp` registers `THEMES`, and adds the CSS variables from `mixed_colours` to every theme, including Textual's own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 A tile is a status symbol, a name and a short note. The Sync tab and the list of problems show them in a detail pane.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import NamedTuple

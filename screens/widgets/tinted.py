@@ -4,8 +4,6 @@
 background. Other panes ignore it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import ClassVar
 

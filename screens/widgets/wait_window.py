@@ -5,8 +5,6 @@ pressed while none of those is open are held for the next one, so that they neve
 `COVER` tells the key queue to do so.
 """
 
-from __future__ import annotations
-
 import asyncio
 from asyncio import Future
 from collections.abc import Awaitable

@@ -4,8 +4,6 @@
 `ReadingWindow` is the base of windows that a click outside closes. `TextWindow` shows a fixed text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, ClassVar
 

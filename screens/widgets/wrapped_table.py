@@ -1,7 +1,5 @@
 """A table whose last column continues on further lines instead of being cut, used by the Sync tab."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from textual.strip import Strip

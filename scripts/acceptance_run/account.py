@@ -1,7 +1,5 @@
 """Reads the AWS account with boto3, so that neither a verdict nor the clean-up depends on hsmctl's reading."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta

@@ -3,8 +3,6 @@
 `doctor` tests the same assumptions more closely. These steps give them a verdict even if `doctor` fails.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 import shlex

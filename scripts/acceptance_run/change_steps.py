@@ -3,8 +3,6 @@
 The cluster's keys are worthless, so plain AWS calls make a change that hsmctl refuses.
 """
 
-from __future__ import annotations
-
 import re
 import time
 

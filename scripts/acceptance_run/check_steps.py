@@ -1,7 +1,5 @@
 """The steps that run hsmctl's checks and `doctor` on the healthy cluster."""
 
-from __future__ import annotations
-
 import json
 
 from acceptance_run.answer_steps import connected_hsms

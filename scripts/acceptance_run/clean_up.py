@@ -1,7 +1,5 @@
 """Deletes what a run has made, with plain AWS calls, puts the host back, and reads what is left."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

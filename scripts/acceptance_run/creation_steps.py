@@ -1,7 +1,5 @@
 """The steps that create the cluster: its first HSM, the verification of that, and the initialization."""
 
-from __future__ import annotations
-
 import zipfile
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Decides for each assumption of limits.md whether the run has confirmed or refuted it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The spare host, through plain ssh: its configuration before and after the run, and an application's view."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """The steps that create and use keys through the PKCS#11 library. OpenSSL judges the results."""
 
-from __future__ import annotations
-
 import re
 import secrets
 

@@ -1,7 +1,5 @@
 """Starts a lab of the run's own, and describes it as an owner would describe an account."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tomllib

@@ -1,7 +1,5 @@
 """What the run may cost, and how much of the account's quota it may take."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

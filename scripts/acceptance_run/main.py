@@ -1,7 +1,5 @@
 """The order of a run: what earlier runs have left, the free checks, the question, the steps, the clean-up."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

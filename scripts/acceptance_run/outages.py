@@ -1,7 +1,5 @@
 """Notices that AWS or the spare host does not answer, and waits until both do."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Changes the run's clusters with plain AWS calls. Each function reads them first, and buys only what is missing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from botocore.exceptions import ClientError

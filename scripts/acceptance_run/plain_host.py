@@ -1,7 +1,5 @@
 """Finishes with the Client SDK's own tools what `cluster up` has left undone: the host, the activation, the user."""
 
-from __future__ import annotations
-
 import json
 import secrets
 

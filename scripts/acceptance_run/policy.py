@@ -1,7 +1,5 @@
 """The IAM policy of the run: hsmctl's `provisioner`, and what the clean-up needs."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

@@ -1,7 +1,5 @@
 """Prepares a run's folder, and checks everything that can be checked for free. It changes nothing outside."""
 
-from __future__ import annotations
-
 import secrets
 import shutil
 from functools import partial

@@ -1,7 +1,5 @@
 """Runs other programs, and keeps their full output in the run's private folder."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import shlex

@@ -1,7 +1,5 @@
 """The private folder of a run, and its record of what it has made, by which a later start can clean up."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import secrets

@@ -1,7 +1,5 @@
 """The report for a maintainer. It has fixed words, numbers and shapes, and no name, id or secret."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

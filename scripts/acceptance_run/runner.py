@@ -1,7 +1,5 @@
 """Runs the steps: repeats one after an outage, asks the owner after a failure, and then starts its fallback."""
 
-from __future__ import annotations
-
 import time
 import traceback
 from collections.abc import Callable, Sequence

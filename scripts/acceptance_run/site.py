@@ -1,7 +1,5 @@
 """What the owner lends to the run."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 USUAL_SDK = "/opt/cloudhsm"

@@ -1,7 +1,5 @@
 """The order of the steps, what each needs, and what stands in for hsmctl if one fails."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """What the run tells and asks its owner."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -1,7 +1,5 @@
 """What every step works with: hsmctl, OpenSSL, the account, the host and the findings."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Waits that are short where answers come quickly, and ask rarely where they do not."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

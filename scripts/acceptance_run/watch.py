@@ -1,7 +1,5 @@
 """Watches the run's clusters while they change: notes their states, and enforces the run's limits."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Every run is a child process with at most 2 GiB of data and 120 s of CPU time. I
 child that does nothing.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import resource

@@ -1,7 +1,5 @@
 """Advice names an admin who can log in. If none is left, it names the backups from before the lock."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Proves that a key on a PKCS#11 token can sign an approval, and that the signature is valid."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Each condition of changing users and trust anchors, alone; a change that an HSM missed is never called done."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Which rule `client add` chooses, and which rules `client remove` takes back."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
 

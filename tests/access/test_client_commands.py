@@ -1,7 +1,5 @@
 """Proves that the client on hosts is compared with the cluster, and configured by plans that check the result."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Client hosts follow the HSMs of their cluster, or the plan says which of them are left behind."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Proves that `explain` explains known errors, and exits with 1 for an unknown one."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

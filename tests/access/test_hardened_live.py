@@ -3,8 +3,6 @@
 tests/slow/test_hardening.py follows the whole manual, and the audit's advice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

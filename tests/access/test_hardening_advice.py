@@ -1,7 +1,5 @@
 """The audits' advice works in the order in which it is printed, and says what it takes away."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

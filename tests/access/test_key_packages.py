@@ -1,7 +1,5 @@
 """`client check` says whether key operations are possible, and `client fix` installs the packages for them."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from dataclasses import asdict, replace

@@ -1,7 +1,5 @@
 """A library that cannot start is the host's fault, unless the cluster explains it or hsmctl cannot test it."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """`login`: list and reset refused PINs."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Proves that a trust anchor reaches every HSM, and that mTLS is enforced only if no client is locked out."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

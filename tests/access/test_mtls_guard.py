@@ -1,7 +1,5 @@
 """No change of mutual TLS cuts off a host without naming it, and `client check` names a rejected certificate."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A locked user cannot prove a password. An unlock says that it may be old, and stops if the audit log shows that."""
 
-from __future__ import annotations
-
 import io
 from dataclasses import replace
 from datetime import timedelta

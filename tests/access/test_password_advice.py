@@ -1,7 +1,5 @@
 """Two clusters have a user billing. Whoever follows the printed advice on its password shuts no application out."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A password change changes the password or says that it did not, and loses none that is still needed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

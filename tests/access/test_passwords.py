@@ -1,7 +1,5 @@
 """Passwords without a terminal: where they are read, and that a new one is saved before it is set."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each client keeps the HSMs that it needs, and new HSMs go where the clients reach them."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from dataclasses import replace
 

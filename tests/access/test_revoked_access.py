@@ -1,7 +1,5 @@
 """A change that revokes access says that older backups keep it, and their restore names it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """With admins who have MFA and a quorum of 2 of 3, every change of an approver works and leaves all three in place."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

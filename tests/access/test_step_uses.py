@@ -1,7 +1,5 @@
 """Tests that steps on client hosts name what they use, and that their files replace no key."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

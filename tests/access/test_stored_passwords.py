@@ -1,7 +1,5 @@
 """A stored password is checked in one way wherever it is kept, before a login is spent or it is set."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Proves that changes of users check their preconditions, reach every HSM, and can be resumed after an interruption."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Proves that `user list` shows the problems of users, and how many HSMs the answer covers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from support.command_run import hsmctl

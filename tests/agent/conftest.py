@@ -1,7 +1,5 @@
 """SoftHSM in this process. It is loaded once, because C_Initialize applies to the whole process."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reading certificates from a library that answers only some reads in a second, as CloudHSM's does."""
 
-from __future__ import annotations
-
 import ctypes
 
 import pytest

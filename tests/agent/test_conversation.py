@@ -1,7 +1,5 @@
 """The agent's conversation: greeting, login and the lock around calls into the module."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Mapping
 from typing import Any

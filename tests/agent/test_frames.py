@@ -1,7 +1,5 @@
 """Frames of the agent's protocol."""
 
-from __future__ import annotations
-
 import io
 import json
 

@@ -1,7 +1,5 @@
 """The listing of a real token, also with new keys and broken objects."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Listings with several parallel sessions."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

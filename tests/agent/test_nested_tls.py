@@ -1,7 +1,5 @@
 """Two nested TLS layers: data, trust and deadlines."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """The agent's operations on keys, here and as a client host with Python 3.9 runs them."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from typing import Any

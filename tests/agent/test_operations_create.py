@@ -1,7 +1,5 @@
 """The forms in which curve 25519 keys are created."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

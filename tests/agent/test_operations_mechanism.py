@@ -1,7 +1,5 @@
 """Mechanism parameters that python-pkcs11 does not support."""
 
-from __future__ import annotations
-
 import ctypes
 
 import pytest

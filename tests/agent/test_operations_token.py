@@ -1,7 +1,5 @@
 """python-pkcs11 on the function list of a module."""
 
-from __future__ import annotations
-
 import ctypes
 from copy import copy
 

@@ -1,7 +1,5 @@
 """The agent's process: its PIN, its lock and how it ends."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

@@ -1,7 +1,5 @@
 """Proofs by challenge on real tokens."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import secrets

@@ -1,7 +1,5 @@
 """Tests what each cluster state allows, and that unknown states are kept."""
 
-from __future__ import annotations
-
 import pytest
 
 from hsmctl.aws.cluster import (

@@ -1,7 +1,5 @@
 """Answers that real networks and accounts give: pages of proxies, refusals of S3, short pages, a busy CloudTrail."""
 
-from __future__ import annotations
-
 import io
 import re
 from datetime import timedelta

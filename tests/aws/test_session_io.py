@@ -1,7 +1,5 @@
 """Tests the connection to AWS with the real boto3, over HTTP to an emulated service."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Tests signing in with MFA, role chains, SSO, programs and proxies, against stand-ins on this machine."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

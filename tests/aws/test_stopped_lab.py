@@ -1,7 +1,5 @@
 """A request to a stopped lab fails at once, and says how to start it."""
 
-from __future__ import annotations
-
 import socket
 from dataclasses import replace
 from pathlib import Path

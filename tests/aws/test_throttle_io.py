@@ -1,7 +1,5 @@
 """Tests that throttled changes are repeated and counted, and other changes are not."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that profiles are found exactly where AWS's SDK finds them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

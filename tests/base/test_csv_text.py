@@ -1,7 +1,5 @@
 """In CSV, text stays text and numbers stay numbers."""
 
-from __future__ import annotations
-
 import csv
 import io
 

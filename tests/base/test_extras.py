@@ -1,7 +1,5 @@
 """Proves that the advice for a missing extra works in the environment at hand, with hsmctl on no package index."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

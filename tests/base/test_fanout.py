@@ -1,7 +1,5 @@
 """Tests parallel work: a dead, slow or failing target neither hides the others nor passes the deadline."""
 
-from __future__ import annotations
-
 import threading
 import time
 

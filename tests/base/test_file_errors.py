@@ -1,7 +1,5 @@
 """Tests that errors of state files are explained, whatever the file is."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

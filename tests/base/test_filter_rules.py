@@ -1,7 +1,5 @@
 """Tests the filter syntax: text, negation, wildcards, columns, quotes and fuzzy search; all parts must match."""
 
-from __future__ import annotations
-
 import pytest
 
 from hsmctl.base.row_filter import Filter, searchable_text

@@ -1,7 +1,5 @@
 """Tests that every notation of a local address is recognized, and that invalid URLs are refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from hsmctl.base.errors import UsageError

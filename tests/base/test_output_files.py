@@ -1,7 +1,5 @@
 """An output replaces an earlier one of its kind, and nothing else."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from pathlib import Path

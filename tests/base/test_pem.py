@@ -1,7 +1,5 @@
 """Certificate files in every layout give the same PEM."""
 
-from __future__ import annotations
-
 import ssl
 from datetime import UTC, datetime
 

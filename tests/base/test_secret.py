@@ -1,7 +1,5 @@
 """Tests that secrets are never shown, and reads them from each source."""
 
-from __future__ import annotations
-
 import copy
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Tests the sources of settings and their order, that the lab is never implicit, and that unknown keys are refused."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import fields
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Tests that each cluster gets its own passwords, CA file and client hosts from one context."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that the line of each key in a configuration file is found by the name that errors use."""
 
-from __future__ import annotations
-
 from hsmctl.base.settings.lines import key_lines, line_of
 
 TEXT = """default_context = "prod"

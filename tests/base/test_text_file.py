@@ -1,7 +1,5 @@
 """Tests that text files of editors, spreadsheets and Windows are read or refused by their cause."""
 
-from __future__ import annotations
-
 import codecs
 from contextlib import suppress
 from pathlib import Path

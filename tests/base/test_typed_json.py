@@ -1,7 +1,5 @@
 """Stored JSON is read by its types, and an error names the place of the damage."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta

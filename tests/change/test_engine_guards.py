@@ -1,7 +1,5 @@
 """Each condition under which an operation starts, goes on or is resumed, alone and at its limit."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 

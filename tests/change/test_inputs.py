@@ -1,7 +1,5 @@
 """Tests the typed inputs of steps."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that another process resumes an interrupted operation without repeating or losing a step."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager

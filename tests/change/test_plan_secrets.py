@@ -1,7 +1,5 @@
 """All that an operation would prompt for is known before it starts, and a wrong password changes nothing."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What a change creates is recorded in the context: by a step of its plan, or by the command that it prints."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import replace
 from pathlib import Path

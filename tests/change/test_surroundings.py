@@ -1,7 +1,5 @@
 """Tests that a resumed operation uses the files, hosts and tokens for which it was planned, or is refused."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

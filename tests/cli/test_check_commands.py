@@ -1,7 +1,5 @@
 """Tests the output of checks as Prometheus text and JUnit XML, read by independent parsers."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from xml.etree import ElementTree
 

@@ -1,7 +1,5 @@
 """Every command that writes a file follows the rule for output files."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

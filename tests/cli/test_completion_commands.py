@@ -1,7 +1,5 @@
 """Tests shell completion: existing names, without characters that a shell interprets."""
 
-from __future__ import annotations
-
 import io
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Tests `config` and `doctor`: paths, errors with their next step, and no secrets in the output."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

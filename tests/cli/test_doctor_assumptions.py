@@ -1,7 +1,5 @@
 """Tests that `doctor` tells which assumptions about CloudHSM hold, and that its report names nothing."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

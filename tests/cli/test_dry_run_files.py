@@ -1,7 +1,5 @@
 """Every dry run refuses an input file that the real run refuses: a missing one, an empty one, one of the wrong kind."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from functools import cache

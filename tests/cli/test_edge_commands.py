@@ -1,7 +1,5 @@
 """Tests exit codes and the form of errors in each output format, and crash reports without secrets."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

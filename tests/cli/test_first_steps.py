@@ -1,7 +1,5 @@
 """At each step of connecting to a cluster, a command gives what it can and names the setting that gives more."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests help texts, their examples, the pages of the manual and the JSON schemas."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Tests log levels, and that secrets are removed from log records."""
 
-from __future__ import annotations
-
 import io
 import logging
 from collections.abc import Iterator

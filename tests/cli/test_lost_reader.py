@@ -1,7 +1,5 @@
 """A reader that goes away, as in `2>&1 | head -3`, leaves no operation half done."""
 
-from __future__ import annotations
-
 import io
 import os
 from contextlib import redirect_stderr, suppress

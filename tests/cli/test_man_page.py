@@ -1,7 +1,5 @@
 """Tests that the man page is current and has every command, and that groff formats it without warnings."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 

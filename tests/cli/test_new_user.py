@@ -1,7 +1,5 @@
 """What a new user's settings, profiles and files are answered with."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how changes are shown, confirmed, reported, interrupted and resumed on the command line."""
 
-from __future__ import annotations
-
 import io
 import sys
 from collections.abc import Callable

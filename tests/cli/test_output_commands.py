@@ -1,7 +1,5 @@
 """Tests text output: narrow terminals, ASCII, colours and wide characters."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta

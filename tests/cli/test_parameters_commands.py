@@ -1,7 +1,5 @@
 """Tests old and better names of options, and the cluster as an argument and as --cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

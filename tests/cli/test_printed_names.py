@@ -1,7 +1,5 @@
 """A name in a printed command is one word for the shell."""
 
-from __future__ import annotations
-
 import io
 import shlex
 

@@ -1,7 +1,5 @@
 """Tests in a real process: imports at start-up, closed pipes, a full disk, Ctrl-C."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the answers of `cluster`, `hsm` and `key list` in every format."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import timedelta

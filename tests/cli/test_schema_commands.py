@@ -3,8 +3,6 @@
 After a change that is meant: python tests/cli/test_schema_commands.py writes the files anew (with tests/ on the path).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from importlib import import_module

@@ -1,7 +1,5 @@
 """Tests that no command reads an option of its own as one of the shared ones, such as --region."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import click

@@ -1,7 +1,5 @@
 """`-` is standard output for every option that names an output file."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests what only a terminal gets: rendered pages of the manual, and the line that shows progress."""
 
-from __future__ import annotations
-
 import os
 import pty
 import re

@@ -1,7 +1,5 @@
 """Commands end by their time limit, wherever they wait."""
 
-from __future__ import annotations
-
 import signal
 import threading
 import time

@@ -1,7 +1,5 @@
 """A small audit log is read whole, and a large one costs little and keeps what matters."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """Audit entries are read in every format that the user guide shows, and missing numbers are found."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """An audit log shows that its HSM missed a change only if the HSM was there and the log has no gap."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests copying, deleting, sharing and checking backups."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Root certificates as manufacturers really issue them."""
 
-from __future__ import annotations
-
 import pytest
 from asn1crypto import x509
 from cryptography.hazmat.primitives.serialization import Encoding

@@ -1,7 +1,5 @@
 """A step deletes or buys only what was planned, whatever happened to the cluster meanwhile."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from itertools import islice

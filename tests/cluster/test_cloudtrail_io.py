@@ -1,7 +1,5 @@
 """CloudTrail events and the HSMs' audit logs are read as AWS sends them, page by page."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta

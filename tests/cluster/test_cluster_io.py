@@ -1,7 +1,5 @@
 """Tests backups, cluster changes, metrics and holds against the emulated AWS, with the real boto3."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests that a cluster's name works wherever its id does, and that an unknown or ambiguous name is refused."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

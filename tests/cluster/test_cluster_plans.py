@@ -1,7 +1,5 @@
 """Tests creating, deleting, migrating and tagging clusters, with their checks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """A hint names the section in which a setting applies to one cluster, without hiding that cluster's other settings."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

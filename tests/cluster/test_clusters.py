@@ -1,7 +1,5 @@
 """Tests planning and running changes of clusters, and that a plan stops if the cluster has changed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace

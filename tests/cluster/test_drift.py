@@ -1,7 +1,5 @@
 """A plan warns if Terraform, CloudFormation or a similar tool manages what it changes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the safety checks one by one, and adding, removing, replacing and scaling HSMs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Tests that each role's policy allows the calls of its plans, and that viewers can change nothing."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

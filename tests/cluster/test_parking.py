@@ -1,7 +1,5 @@
 """Scaling to zero and back: the old addresses, the clients that need new ones, and what counts as parked."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path

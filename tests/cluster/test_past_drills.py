@@ -1,7 +1,5 @@
 """A failed drill counts for its own cluster, until the same backup or a newer one passes a test of what failed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """Tests `cluster list` for many regions and contexts: failing ones are named and do not hide the others."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import replace

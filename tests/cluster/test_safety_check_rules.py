@@ -1,7 +1,5 @@
 """Each condition of the safety checks, alone and at its limit."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

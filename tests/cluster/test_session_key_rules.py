@@ -1,7 +1,5 @@
 """Which entries of an audit log are about session keys, and who sent a command."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """No command deletes a backup unnoticed while a restored cluster needs it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

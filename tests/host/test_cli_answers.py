@@ -1,7 +1,5 @@
 """Proves that every known form of cloudhsm-cli's output is read, and that no text crashes the parser."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """cloudhsm-cli is not left to refuse after 87 s what its key availability check is known to refuse."""
 
-from __future__ import annotations
-
 import pytest
 
 from hsmctl.base.alarm import time_limit_error

@@ -1,7 +1,5 @@
 """Proves that passwords are sent once, and only at the prompt of cloudhsm-cli, locally and over a real sshd."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

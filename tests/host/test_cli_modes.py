@@ -1,7 +1,5 @@
 """Proves when cloudhsm-cli is driven with single commands, what they send, and what is refused without a session."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

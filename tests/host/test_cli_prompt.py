@@ -1,7 +1,5 @@
 """Proves that prompts, questions and answers of cloudhsm-cli are found however its output is cut, in linear time."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -1,7 +1,5 @@
 """Proves that the client software of a host is read and changed by constant commands, with sudo where it needs that."""
 
-from __future__ import annotations
-
 import json
 import os
 from datetime import UTC, datetime

@@ -4,8 +4,6 @@ The values are invented, the forms are those of the user guide: of older and new
 strings for booleans and numbers, with a prompt before the answer, and with long lines continued after a backslash.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Proves that known messages and return values are explained, and unknown ones are not."""
 
-from __future__ import annotations
-
 import pytest
 
 from hsmctl.host.rules.cli_messages import CATALOGUE, as_error, find_known_messages

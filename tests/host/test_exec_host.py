@@ -1,7 +1,5 @@
 """Client hosts behind `exec`, with commands that pass on arguments, statuses and standard error in different ways."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """One bad client host stops nothing, stays a problem, and makes hsmctl repeat no login."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace

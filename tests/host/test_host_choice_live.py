@@ -1,7 +1,5 @@
 """Key work goes through the library of the next host if the first is cut off, and through `local` without SSH."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

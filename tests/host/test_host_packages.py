@@ -1,7 +1,5 @@
 """Wheels are checked on this machine, and unpacked on a client host as a whole or not at all."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import os

@@ -1,7 +1,5 @@
 """Proves that a locked or differing user is not logged in over PKCS#11, unless no client host can check the user."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace

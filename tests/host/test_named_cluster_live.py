@@ -3,8 +3,6 @@
 The same lab proves that no admin password is lost when both change theirs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

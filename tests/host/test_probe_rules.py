@@ -1,7 +1,5 @@
 """Only HSM ports can be probed; how answers are read; the verdict from static analysis and probe together."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """Proves which host serves a cluster, and that cloudhsm-cli and a PKCS#11 library are used only there."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Who shares a connection to a client host, and when it ends."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing

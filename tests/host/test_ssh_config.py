@@ -1,7 +1,5 @@
 """Proves that a host gets the settings that OpenSSH would use, with and without the ssh program."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Proves host keys, login, jump hosts, commands and parallel channels against OpenSSH's own server."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 import os

@@ -1,7 +1,5 @@
 """Proves that known_hosts is read as ssh-keygen reads it, and that only a known key is accepted."""
 
-from __future__ import annotations
-
 import base64
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """hsmctl logs in wherever `ssh HOST` does so without a prompt. OpenSSH is the judge."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

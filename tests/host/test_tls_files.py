@@ -1,7 +1,5 @@
 """A host says which of its client certificates and keys are unusable, and sends no private key."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

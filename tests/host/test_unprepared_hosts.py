@@ -1,7 +1,5 @@
 """Where ssh works, hsmctl works or quotes the host: greetings, other shells, forced commands, limits of sshd."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

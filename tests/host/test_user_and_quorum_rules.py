@@ -1,7 +1,5 @@
 """Each condition of the rules about logins, approvers and approval bundles, alone and at its limit."""
 
-from __future__ import annotations
-
 import base64
 import json
 from dataclasses import replace

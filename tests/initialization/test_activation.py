@@ -1,7 +1,5 @@
 """Tests that each admin password is saved before it is set on the HSM, also if the process dies, and nowhere else."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Tests initialization with a CA key on a real token, and that a wrong CA is refused before its key is used."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from dataclasses import replace

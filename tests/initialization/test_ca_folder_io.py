@@ -1,7 +1,5 @@
 """Tests the CA in a folder: CloudHSM's rules for it, and the protection of its key."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from datetime import timedelta

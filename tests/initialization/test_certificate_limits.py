@@ -1,7 +1,5 @@
 """Each of CloudHSM's limits for a trust anchor and a signed certificate is checked before they are sent."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

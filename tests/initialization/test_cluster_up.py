@@ -1,7 +1,5 @@
 """`cluster up` in memory: what it does from each state, what it refuses before buying, and every interruption."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests that hardware is verified only if both certificate chains are correct, and that errors name the wrong part."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests initialization: it survives a crash at any point, submits once, and never submits anything unverified."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from datetime import datetime

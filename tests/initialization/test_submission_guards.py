@@ -1,7 +1,5 @@
 """Each condition of InitializeCluster, which cannot be undone, alone."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

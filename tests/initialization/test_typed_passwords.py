@@ -1,7 +1,5 @@
 """`cluster up` and `cluster activate` with passwords that are typed and saved nowhere."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """`cluster up` in a context whose `crypto_users` names users that the cluster will not have."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

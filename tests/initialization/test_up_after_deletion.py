@@ -1,7 +1,5 @@
 """After a cluster's deletion: who may take its hosts, and which answers name its backup."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Which client hosts `cluster up` sets up: for a new, a parked and a restored cluster; and what a deletion leaves."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What `cluster up` and `cluster init` find out before they buy or initialize, and again when they are resumed."""
 
-from __future__ import annotations
-
 import shlex
 from contextlib import nullcontext
 from dataclasses import replace

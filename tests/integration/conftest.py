@@ -1,7 +1,5 @@
 """One token for each file of tests, and a fresh host for each test."""
 
-from __future__ import annotations
-
 import pytest
 from support.integration.service_world import ServiceWorld
 

@@ -1,7 +1,5 @@
 """Issuers are found by their signatures, and what clients would refuse is named."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

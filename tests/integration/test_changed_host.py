@@ -1,7 +1,5 @@
 """A change acts on the host as it is now, whatever happened since its plan or since an earlier attempt."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Integrations are set up, checked, repaired and removed; a failure leaves the host as it was."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from xml.etree import ElementTree
 

@@ -1,7 +1,5 @@
 """An update is the difference from what is installed: it keeps what is there, and names what it drops."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

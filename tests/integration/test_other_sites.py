@@ -1,7 +1,5 @@
 """The site of an integration takes no request from another site, whatever file that is in."""
 
-from __future__ import annotations
-
 import pytest
 from support.integration.service_world import MemoryFiles, MemoryServiceHost
 

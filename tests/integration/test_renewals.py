@@ -1,7 +1,5 @@
 """A server's renewal is compared with what it has installed."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Marked blocks, the choice of a library, limits and records."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import timedelta

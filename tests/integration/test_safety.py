@@ -1,7 +1,5 @@
 """Commands leave the sites and files of others alone, keep a token's variables private, and resume only as planned."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The shell scripts, run on this machine in a temporary folder."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import socket

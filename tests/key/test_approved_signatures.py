@@ -1,7 +1,5 @@
 """A signature from cloudhsm-cli is verified before it is written."""
 
-from __future__ import annotations
-
 import hashlib
 
 import pytest

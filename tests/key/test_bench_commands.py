@@ -1,7 +1,5 @@
 """`key bench`: confirmation, supported algorithms and results."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

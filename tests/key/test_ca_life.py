@@ -1,7 +1,5 @@
 """Through the life of a CA, a renewal keeps what verified, or hsmctl says so. `-s` prints the figures."""
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

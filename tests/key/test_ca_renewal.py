@@ -1,7 +1,5 @@
 """A CA on a token is renewed as itself, and an import says what it breaks."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A CA's answer is stored with its issuers, and Java finds the chain on the token."""
 
-from __future__ import annotations
-
 import zipfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Deleting, disabling, changing, rotating and copying keys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Records of disabled keys, and the keys that belong to KMS."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Keys wrapped as cloudhsm-cli does (user guide, AES key wrapping), unwrapped on an HSM of the lab."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Keys on a token that has the mechanisms and the limits of CloudHSM's SDK 5.18."""
 
-from __future__ import annotations
-
 import hashlib
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What CloudHSM cannot do is refused before the login, with the reason."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

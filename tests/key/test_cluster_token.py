@@ -1,7 +1,5 @@
 """Which token stands for a cluster: its entry, or CloudHSM's library on a client host that serves it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Key commands on a real token, compared with OpenSSL."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """A rotated or copied key keeps its allowed mechanisms and templates, or the command needs the override."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 from itertools import count

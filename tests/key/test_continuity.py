@@ -1,7 +1,5 @@
 """The rule that compares a certificate with the one that it replaces."""
 
-from __future__ import annotations
-
 import ipaddress
 
 import pytest

@@ -1,7 +1,5 @@
 """Copies to a cluster, which every HSM must list."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

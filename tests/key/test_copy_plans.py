@@ -1,7 +1,5 @@
 """Resumed copies on tokens that do not keep unwrapped keys sensitive."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Rules for copying keys between tokens."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """Ed25519 and X25519 keys from every file format."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Data keys: the way back gives the same key, and the plain key goes only where it is sent."""
 
-from __future__ import annotations
-
 import base64
 import re
 from pathlib import Path

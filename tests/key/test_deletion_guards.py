@@ -1,7 +1,5 @@
 """Each condition of deleting, disabling, enabling and rotating a key, alone."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """`key derive` with HKDF, into a file or a key."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Edge cases of each algorithm through the commands, against `cryptography` and values constructed here."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

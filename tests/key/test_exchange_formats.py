@@ -1,7 +1,5 @@
 """Files that other people bring or must read: keystores, JSON Web Keys and wrapped keys, checked by OpenSSL."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

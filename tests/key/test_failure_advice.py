@@ -1,7 +1,5 @@
 """After a failed decryption or unwrap, the hint leads to the options that work; on an HSM of the lab and on SoftHSM."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Certificates, signatures and equal keys on a real token, in the forms that other programs write."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

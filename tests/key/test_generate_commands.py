@@ -1,7 +1,5 @@
 """`key generate`: the new key, the journal and refusals."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """On a FIPS cluster that refuses weak hashes, hsmctl's own signatures work, and a refusal names the hash."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The commands that the errors of key commands advise are complete, and run as printed."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

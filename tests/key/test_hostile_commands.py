@@ -1,7 +1,5 @@
 """Proves that what a token calls its keys reaches no terminal, markup or log as it is, and how a bad token ends."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from dataclasses import replace

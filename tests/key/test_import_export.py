@@ -1,7 +1,5 @@
 """Errors of tokens that do not support a key type or need more attributes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """hsmctl with OpenSC, GnuTLS, OpenSSL and its pkcs11 engine on the same token."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

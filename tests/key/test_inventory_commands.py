@@ -1,7 +1,5 @@
 """`key inventory`: counts, CSV and CycloneDX, for any labels."""
 
-from __future__ import annotations
-
 import csv
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Certificates that a CA key on a token issues, judged by OpenSSL."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Key files in the forms that people have them: imported as what they are, or refused by name."""
 
-from __future__ import annotations
-
 import base64
 import json
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Copies and rotations that are killed with SIGKILL and finished by the next run."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Mapping, Sequence
 from contextlib import redirect_stderr, redirect_stdout

@@ -1,7 +1,5 @@
 """A missing key keeps its label, and a command that is cut short says whether its key exists."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """`key lint`: findings, unjudged rules and exit codes."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """The rules for keys, KY-01 to KY-10."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

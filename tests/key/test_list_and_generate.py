@@ -1,7 +1,5 @@
 """Listing and creating keys on several replicas."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace

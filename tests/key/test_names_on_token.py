@@ -1,7 +1,5 @@
 """Printed names and advice on real tokens, with the objects that other tools leave there."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """An import warns of two CAs that Java confuses, and its step breaks no stored chain."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Users and quorum values of new keys: what is refused first, and what cloudhsm-cli is asked to create."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import replace

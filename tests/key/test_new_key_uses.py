@@ -1,7 +1,5 @@
 """The result of making a key says what it can do."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`key cert import --replace` leaves a key one certificate, under the name by which applications find it."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Proves that `key copy --replicate` brings users first, replaces no key and can be resumed, across regions."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path

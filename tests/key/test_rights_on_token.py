@@ -1,7 +1,5 @@
 """New keys on a token that gives them more rights than their template does, and operations resumed on another token."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import count
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A copy or a new key never has more rights than it should."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

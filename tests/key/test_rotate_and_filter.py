@@ -1,7 +1,5 @@
 """A rotation keeps who can use a cluster's key, and the filter of a change does not match ids by chance."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

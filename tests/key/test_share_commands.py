@@ -1,7 +1,5 @@
 """Key-references, owners, sharing and quorum values of a cluster's keys."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Subjects as people type them."""
 
-from __future__ import annotations
-
 import pytest
 
 from hsmctl.base.errors import UsageError

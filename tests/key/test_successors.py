@@ -1,7 +1,5 @@
 """What has used a key or certificate goes on working after a rotation or a renewal."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

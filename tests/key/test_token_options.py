@@ -1,7 +1,5 @@
 """Selection of tokens by name and URI."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

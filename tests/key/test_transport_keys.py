@@ -1,7 +1,5 @@
 """Wrapping mechanisms and leftover transport keys."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A backup is offered for a deleted key only if it can hold the key."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The token that the lab's client hosts offer to an ordinary context."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

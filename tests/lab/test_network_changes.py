@@ -1,7 +1,5 @@
 """The lab takes the commands that `net explain` prints, and refuses what AWS refuses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from types import SimpleNamespace
 

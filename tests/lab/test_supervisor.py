@@ -1,7 +1,5 @@
 """Proves that a lab can be created, stopped, started, repaired and deleted, with cloned and replicated HSMs."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

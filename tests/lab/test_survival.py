@@ -3,8 +3,6 @@
 `HSMCTL_SURVIVAL_ROUNDS` is the number of kills in each slow test; `HSMCTL_SURVIVAL_SEED` repeats an earlier run.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import time

@@ -1,7 +1,5 @@
 """Proves that `lab fault` lists, injects and clears faults, and that `lab scenario` runs scenarios."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

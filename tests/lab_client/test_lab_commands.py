@@ -1,7 +1,5 @@
 """Proves that the `lab` commands create, show and delete a lab, and need no context."""
 
-from __future__ import annotations
-
 import io
 import subprocess
 from dataclasses import replace

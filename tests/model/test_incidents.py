@@ -1,7 +1,5 @@
 """Incidents in which several faults meet, on the clusters and machines of the model."""
 
-from __future__ import annotations
-
 import pytest
 from support.model import events
 from support.model.cloud import Mishaps

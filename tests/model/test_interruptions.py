@@ -1,7 +1,5 @@
 """Chosen walks of the model: a mishap at every moment of a change, and refused PINs on a failing disk."""
 
-from __future__ import annotations
-
 import pytest
 from support.model.changes import CREATE_CLUSTER, SMALL_CLUSTER, open_operations, resume_operation, run_change
 from support.model.cloud import Mishaps

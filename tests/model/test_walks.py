@@ -1,7 +1,5 @@
 """A short run of the model: random faults, checks, changes and time, judged by what the HSMs really hold."""
 
-from __future__ import annotations
-
 import pytest
 from support.model.walk import (
     ACTIONS,

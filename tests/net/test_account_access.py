@@ -1,7 +1,5 @@
 """The setting `accounts`: what it accepts, the policies that it needs, and the sessions that it opens."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

@@ -1,7 +1,5 @@
 """Ranges of ports behave as sets, and for every port the first ACL rule that names it decides."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """Paths through other accounts: judged with access to them, and without it unknown only where the answer lies there."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

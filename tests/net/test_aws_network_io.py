@@ -1,7 +1,5 @@
 """Requests to EC2 and Direct Connect match the service models, and no secret is kept from an answer."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Address arithmetic: longest-prefix match equals a naive search; parts of a range are disjoint and complete."""
 
-from __future__ import annotations
-
 import ipaddress
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Which links are a client's: summary routes, the setting `links`, and the fixes that depend on them."""
 
-from __future__ import annotations
-
 import pytest
 from support.command_run import hsmctl
 from support.net import organization

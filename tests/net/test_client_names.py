@@ -1,7 +1,5 @@
 """Each registered client gets its own result, however its source is written and whoever else is registered."""
 
-from __future__ import annotations
-
 import pytest
 from support.command_run import hsmctl
 from support.net.connectivity import row, scenario

@@ -1,7 +1,5 @@
 """Client VPN as a path: in a VPC, where it translates addresses, and at a transit gateway."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

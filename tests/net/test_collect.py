@@ -1,7 +1,5 @@
 """A collected snapshot gives the same verdict as the whole network, and no unneeded data is requested."""
 
-from __future__ import annotations
-
 import json
 import threading
 from dataclasses import replace

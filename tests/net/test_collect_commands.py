@@ -1,7 +1,5 @@
 """AWS gives the same answer as a file, a collected file is private, and denied calls are shown."""
 
-from __future__ import annotations
-
 import stat
 from copy import deepcopy
 from pathlib import Path

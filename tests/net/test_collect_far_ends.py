@@ -1,7 +1,5 @@
 """Proves that a collection follows paths across regions, gateways and appliances."""
 
-from __future__ import annotations
-
 import pytest
 from support.net.collected_networks import ALWAYS, answers, collect, kinds
 from support.net.connectivity import Document, codes, scenario

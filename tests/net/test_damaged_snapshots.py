@@ -1,7 +1,5 @@
 """Proves that missing or damaged data in a snapshot gives unknown or a usage error, never a wrong verdict."""
 
-from __future__ import annotations
-
 import copy
 from contextlib import suppress
 from functools import cache

@@ -1,7 +1,5 @@
 """Properties of every scenario: other networks change nothing, names agree, and fixes harm nobody."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every connectivity scenario gets its verdict, and missing data is never taken for an answer."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`net explain` shows the results for a snapshot file in words, codes and exit codes, without secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

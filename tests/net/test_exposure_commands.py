@@ -1,7 +1,5 @@
 """`net exposure` names every unregistered source that is allowed in; missing data is never taken for "nobody"."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A fix that would take another network's route, denial or inspection is withheld, with the reason."""
 
-from __future__ import annotations
-
 import pytest
 from support.net import organization
 from support.net.connectivity import ask, row, scenario

@@ -1,7 +1,5 @@
 """Printed fixes can be run in turn, open the path, outlive an HSM, and admit nobody but the client."""
 
-from __future__ import annotations
-
 import copy
 import re
 

@@ -1,7 +1,5 @@
 """What another account hides is unknown, never missing or outside AWS; an incomplete row does not spoil the others."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator
 from dataclasses import replace

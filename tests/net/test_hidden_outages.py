@@ -1,7 +1,5 @@
 """`net explain` and `net links` agree where a summary route, or a link that is up, could hide a fault."""
 
-from __future__ import annotations
-
 import pytest
 from support.net.connectivity import row, scenario
 from support.net.net_cli import data_of

@@ -1,7 +1,5 @@
 """Which interfaces a subnet, a range or a group is judged by, and which gateways `net exposure` names."""
 
-from __future__ import annotations
-
 import pytest
 from support.net.connectivity import row, scenario
 from support.net.net_cli import data_of

@@ -1,7 +1,5 @@
 """The interfaces of a connected key store are no exposure; an interface that only copies their description is."""
 
-from __future__ import annotations
-
 from support.lab.lab_networks import plan
 
 from hsmctl.aws.cluster import Hsm, HsmState

@@ -1,7 +1,5 @@
 """The health of links: backups at a transit gateway, `net links`, status, metrics and the terminal UI."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Both ends are found by every name they have, and a missing end is explained."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Clients that are many hosts: security groups, subnets and ranges; and pods, which leave with their node's address."""
 
-from __future__ import annotations
-
 import pytest
 from support.net.collected_networks import answers, collect
 from support.net.connectivity import Document, codes, deciding, finding, row, scenario

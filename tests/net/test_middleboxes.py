@@ -1,7 +1,5 @@
 """The path goes on behind NAT gateways and firewall endpoints, with the address that the HSM then sees."""
 
-from __future__ import annotations
-
 import pytest
 from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
 from support.net.inspected_networks import (

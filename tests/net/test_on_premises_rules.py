@@ -1,7 +1,5 @@
 """Findings about VPNs, virtual interfaces and associations for a client outside AWS, alone and together."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What AWS hides about another account's gateways makes a verdict unknown, never blocked."""
 
-from __future__ import annotations
-
 import pytest
 from support.net.connectivity import Document, scenario
 from support.net.network_world import REGION, SnapshotNetwork, collected

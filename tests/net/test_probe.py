@@ -1,7 +1,5 @@
 """Every client probes every HSM once; a dead client or a silent HSM only affects its own results."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Sequence

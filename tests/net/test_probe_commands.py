@@ -1,7 +1,5 @@
 """`net probe` shows the result for each client and HSM beside the static verdict, and claims no more than it tested."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The result of a probe for HSM ports and other ports, from this machine and through a real sshd."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import time

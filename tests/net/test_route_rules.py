@@ -1,7 +1,5 @@
 """A VPC route table chooses as in the VPC user guide, "Route priority"."""
 
-from __future__ import annotations
-
 import pytest
 
 from hsmctl.net.rules.cidr import Address, Cidr

@@ -1,7 +1,5 @@
 """Which rule of which security group allows a connection, and the finding if none does."""
 
-from __future__ import annotations
-
 import pytest
 from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
 

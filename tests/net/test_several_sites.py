@@ -1,7 +1,5 @@
 """Links that serve other networks, addresses that several networks have, and paths that are not modelled."""
 
-from __future__ import annotations
-
 import pytest
 from support.net import organization
 from support.net.connectivity import ask, deciding, row, scenario

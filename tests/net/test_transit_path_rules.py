@@ -1,7 +1,5 @@
 """Transit gateways: attachments, zones, route tables, peered gateways, inspection VPCs."""
 
-from __future__ import annotations
-
 import copy
 
 import pytest

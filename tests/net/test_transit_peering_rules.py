@@ -1,7 +1,5 @@
 """Proves the rules for paths across peered transit gateways."""
 
-from __future__ import annotations
-
 import copy
 
 from support.net.connectivity import Document, ask, deciding, finding, row, scenario

@@ -1,7 +1,5 @@
 """Every type of route target in a VPC; each rule has one changed scenario."""
 
-from __future__ import annotations
-
 import pytest
 from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
 from support.net.inspected_networks import add_arm, appliance_in_one_vpc

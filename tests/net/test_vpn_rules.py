@@ -1,7 +1,5 @@
 """Proves the rules for the state, tunnels and routes of a VPN."""
 
-from __future__ import annotations
-
 import pytest
 from support.net.connectivity import ask, codes, deciding, finding, row, scenario
 from support.net.network_cases import SITE

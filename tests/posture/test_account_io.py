@@ -1,7 +1,5 @@
 """What is read of an AWS account is what is there: users, policies, trails, alarms and log groups."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import UTC, datetime

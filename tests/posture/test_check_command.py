@@ -1,7 +1,5 @@
 """`posture check` in every format, with its exit codes and its scope."""
 
-from __future__ import annotations
-
 import json
 import xml.etree.ElementTree as ET
 from dataclasses import replace

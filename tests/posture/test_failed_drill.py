@@ -1,7 +1,5 @@
 """A backup that failed a restore drill is a problem in monitoring, and `posture check` never relies on it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path

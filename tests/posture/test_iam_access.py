@@ -1,7 +1,5 @@
 """Conditions are evaluated as the IAM user guide describes its operators, missing keys and variables."""
 
-from __future__ import annotations
-
 import pytest
 
 from hsmctl.posture.rules.iam_access import Access, access

@@ -1,7 +1,5 @@
 """The identity rules on accounts as IAM's API returns them, with policies from the IAM user guide."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from dataclasses import replace

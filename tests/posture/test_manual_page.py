@@ -1,7 +1,5 @@
 """The manual's table of rules is the one that the code declares."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import hsmctl

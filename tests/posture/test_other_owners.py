@@ -1,7 +1,5 @@
 """What an organization denies or another account owns is told from a missing permission, by AWS's own error texts."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Every command that a rule prints is one that a slow test runs in a lab."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A report has every rule with its evidence, keeps text as text, and shows any change after it was signed."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

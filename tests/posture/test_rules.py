@@ -1,7 +1,5 @@
 """Every rule with good and bad facts; what could not be read is unknown, and a waiver ends."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import fields, replace
 from datetime import date, timedelta

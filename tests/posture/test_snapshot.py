@@ -1,7 +1,5 @@
 """Snapshots have all that matters and no secret; a diff names each change, worst first, and who made it."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

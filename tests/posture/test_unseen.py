@@ -1,7 +1,5 @@
 """A rule passes, and a comparison finds nothing, only for what was seen; a fix takes nothing from others."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from dataclasses import replace

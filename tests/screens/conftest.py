@@ -1,7 +1,5 @@
 """Settings for all tests of the terminal UI."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 

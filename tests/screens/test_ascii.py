@@ -1,7 +1,5 @@
 """Each symbol has one meaning and an ASCII form, and every verdict has a symbol."""
 
-from __future__ import annotations
-
 import pytest
 from rich.cells import cell_len
 from rich.segment import Segment

@@ -1,7 +1,5 @@
 """Waiting for a service has a time limit, can be cancelled, and never keeps the process alive."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import subprocess

@@ -1,7 +1,5 @@
 """The overview passes only the certificates that were read, and names one that expires."""
 
-from __future__ import annotations
-
 import pytest
 from support.initialization import certificates
 from support.screens.stage import NEVER, staged

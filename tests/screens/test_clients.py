@@ -1,7 +1,5 @@
 """The Clients screen checks each host for the clusters that it serves, and passes only what it has seen."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from threading import Event
 

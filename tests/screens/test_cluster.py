@@ -1,7 +1,5 @@
 """The cluster screen shows certificate chains, backups and running changes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

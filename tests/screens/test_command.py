@@ -1,7 +1,5 @@
 """Each command does the same by key, from the palette and after `:`."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from functools import partial
 from itertools import chain

@@ -1,7 +1,5 @@
 """Completion works in form fields as after `:`, and typed text and running commands are not lost silently."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace

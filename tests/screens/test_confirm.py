@@ -1,7 +1,5 @@
 """A plan of any length can be read in its window, and the buttons stay visible."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """The box in a plan that updates the client hosts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

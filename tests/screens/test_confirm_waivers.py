@@ -1,7 +1,5 @@
 """An unmet condition of a plan can be waived in its window with a reason, as on the command line."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The sync screen of a real cluster shows what the cluster reports, with grade and scope, but no cells for HSMs."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

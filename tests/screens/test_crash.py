@@ -1,7 +1,5 @@
 """A bug ends the UI with one line and a log file, restores the terminal, and prints no local variable."""
 
-from __future__ import annotations
-
 import os
 import pty
 import subprocess

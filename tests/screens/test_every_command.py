@@ -3,8 +3,6 @@
 Commands that only open the form of a shell command may be left to test_menu_entries.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

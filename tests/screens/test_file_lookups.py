@@ -1,7 +1,5 @@
 """A folder that hangs does not stop the typing of a file name."""
 
-from __future__ import annotations
-
 from threading import Event
 
 import pytest

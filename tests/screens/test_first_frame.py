@@ -1,7 +1,5 @@
 """The first frame is complete and does not wait for data."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

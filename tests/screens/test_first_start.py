@@ -1,7 +1,5 @@
 """Without a configuration, the UI saves a context for an AWS profile or starts the lab."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Every fix that a problem prints, and every shell command typed after `:`, opens filled in."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

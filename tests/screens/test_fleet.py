@@ -1,7 +1,5 @@
 """The fleet screen shows problems first, with their cause, and claims nothing that is not known."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from threading import Event
 

@@ -1,7 +1,5 @@
 """Forms of shell commands can be filled in, refused, corrected, confirmed and run."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

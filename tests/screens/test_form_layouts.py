@@ -1,7 +1,5 @@
 """What the form of each command asks, offers and passes on, without a running app."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A form that is higher than the terminal keeps the field with the cursor in sight."""
 
-from __future__ import annotations
-
 import pytest
 from support.screens.stage import opened
 

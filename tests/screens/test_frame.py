@@ -1,7 +1,5 @@
 """Tabs, the names of screens, and the contrast of our themes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

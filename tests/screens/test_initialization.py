@@ -1,7 +1,5 @@
 """The wizard for a new cluster: all steps in one plan or one at a time, and leaving it loses nothing."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The key screen lists the keys of a replica, never reads labels as markup, and can be filtered."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from threading import Event

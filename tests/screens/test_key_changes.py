@@ -1,7 +1,5 @@
 """A change of keys from its plan to its result."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from threading import Event
 

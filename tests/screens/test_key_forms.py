@@ -1,7 +1,5 @@
 """What the forms for keys offer, suggest and pass on, without a running app."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The lab screen shows HSM processes and injects faults, whose effects show on the other screens."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

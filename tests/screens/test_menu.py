@@ -1,7 +1,5 @@
 """One grammar: typing filters a menu, the arrows move, and ^j applies as enter does."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Every shell command of the four core jobs has a key or a menu entry, or a reason to be run in a shell only."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from importlib import import_module
 

@@ -1,7 +1,5 @@
 """Commands work from every screen, screens stay current, and each finding leads to its HSM."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """The net screen shows all clients and HSMs, the path between them, and how to fix it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from threading import Event
 from typing import Any

@@ -1,7 +1,5 @@
 """A host that is typed into the form is saved in the context, but only if its plan can be made."""
 
-from __future__ import annotations
-
 import tomllib
 from dataclasses import replace
 from pathlib import Path

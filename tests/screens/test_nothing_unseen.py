@@ -1,7 +1,5 @@
 """No key, menu entry or fix changes anything before a plan, a form or a window has shown what."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A change is planned, shown with its conditions, confirmed, and applied while other screens are open."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial

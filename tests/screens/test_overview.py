@@ -1,7 +1,5 @@
 """The overview gives the verdict, the HSM and the fix, and never calls unread things healthy."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from threading import Event

@@ -1,7 +1,5 @@
 """A service on a thread receives the typed password or a refusal, and the password is never shown."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

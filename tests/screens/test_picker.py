@@ -1,7 +1,5 @@
 """Values are picked with the keyboard: from a list, from a folder, from a column of choices."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

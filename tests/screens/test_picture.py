@@ -1,7 +1,5 @@
 """A screen can be saved as a picture without a terminal, and invalid requests are refused."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence

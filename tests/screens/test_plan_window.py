@@ -1,7 +1,5 @@
 """What a plan's window keeps in sight, and what it keeps of the typed text while passwords and fixes are tried."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

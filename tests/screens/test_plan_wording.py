@@ -1,7 +1,5 @@
 """What a plan's window says, where that differs from the command line."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

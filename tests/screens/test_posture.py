@@ -1,7 +1,5 @@
 """The posture screen shows broken rules first, each with what was seen, why it matters and the next step."""
 
-from __future__ import annotations
-
 import pytest
 from support.screens.stage import opened
 from support.world import World

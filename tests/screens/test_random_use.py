@@ -1,7 +1,5 @@
 """Random keys, clicks, pastes and resizes neither crash nor hang the UI; and the cases in which they did."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """A view shows nothing that it read before a problem was found."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A result can be copied and saved, and a running operation is one line."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from datetime import timedelta

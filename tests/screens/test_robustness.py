@@ -1,7 +1,5 @@
 """Small terminals, missing colours, unusual text and many resizes do not crash a screen."""
 
-from __future__ import annotations
-
 import os
 import signal
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """No screen or window cuts a sentence or a command while it has empty rows."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from importlib import import_module
 from pkgutil import iter_modules

@@ -1,7 +1,5 @@
 """Refresh interval, arming, contexts, regions, key bindings, and saved preferences."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

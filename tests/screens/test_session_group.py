@@ -1,7 +1,5 @@
 """Several contexts and regions can be shown together, each with its own connection."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

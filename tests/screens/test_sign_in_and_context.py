@@ -1,7 +1,5 @@
 """The UI asks for an MFA code, and New cluster asks for what the context lacks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Screens look like the saved pictures: healthy, degraded, empty and refused, in two sizes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

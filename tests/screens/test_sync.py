@@ -1,7 +1,5 @@
 """The matrix shows which replica has which key, differences first, and unreadable replicas clearly."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

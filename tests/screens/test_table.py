@@ -1,7 +1,5 @@
 """The table draws only visible rows, keeps the cursor on its item, and works at any size with any text."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import ClassVar
 

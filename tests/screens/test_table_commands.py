@@ -1,7 +1,5 @@
 """Tables can be sorted, columns hidden, and the result saved as CSV, JSON or SVG."""
 
-from __future__ import annotations
-
 import csv
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Only the operator changes what an action is about."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 from dataclasses import replace
 

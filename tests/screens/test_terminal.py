@@ -1,7 +1,5 @@
 """However `hsmctl ui` ends, the terminal is restored."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

@@ -1,7 +1,5 @@
 """The timeline names sources that could not be read, can be limited to a period, and opens operations."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Notifications are readable in full and cover neither the command line nor the buttons of a window."""
 
-from __future__ import annotations
-
 import pytest
 from support.screens.stage import opened
 from support.world import CLUSTER, World

@@ -1,7 +1,5 @@
 """Tokens stand beside clusters, also in a context without AWS, and key commands go to the selected one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The user screen shows users and quorum with their problems, and changes them with plans."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

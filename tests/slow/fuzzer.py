@@ -4,8 +4,6 @@ A finding is an error that no caller expects, a broken property, or an input tha
 The run goes on after it. The shortest input of each finding and the corpus stay in FOLDER.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 import traceback

@@ -3,8 +3,6 @@
 These functions are for the `prepare` of a command: they change its process for good.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -3,8 +3,6 @@
 A row is done and checked with OpenSSL, refused before the login, refused by the token, or FAILED.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator

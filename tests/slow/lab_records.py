@@ -1,7 +1,5 @@
 """What the journal and the lab's CloudTrail have recorded, read from their files."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from pathlib import Path

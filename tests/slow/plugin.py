@@ -1,7 +1,5 @@
 """How pytest runs slow tests: the longest first, none that this machine cannot run, and a list of those at the end."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 

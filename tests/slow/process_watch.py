@@ -1,7 +1,5 @@
 """What other users of this machine could learn from its list of processes while a test runs."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections import Counter

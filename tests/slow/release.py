@@ -1,7 +1,5 @@
 """A pytest plugin for `--release`: a seeded sample of every slow test, in a run that can be stopped and continued."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence

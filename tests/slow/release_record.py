@@ -1,7 +1,5 @@
 """What `--release` remembers between its runs."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests that configure real servers run on a throw-away copy of this machine, made by the program `scratch-host`."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """30 simulated days for each rate of key changes, checked every five minutes. `-rP` prints the table."""
 
-from __future__ import annotations
-
 import pytest
 from support.sync.busy_days import RATES, simulated, table_row, tried_removals
 

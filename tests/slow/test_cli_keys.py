@@ -1,7 +1,5 @@
 """Keys as cloudhsm-cli makes them, in a lab: pairs with two labels, key-references, sharing and quorums."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

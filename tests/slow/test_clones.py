@@ -1,7 +1,5 @@
 """A clone is kept in step: two clusters of the lab from one backup."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A cluster's life with kill -9 at the start and at the end of each step that concerns client hosts or a restore."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 

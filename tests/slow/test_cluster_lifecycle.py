@@ -3,8 +3,6 @@
 With `-rP`, pytest shows the time and the requests to AWS of each command.
 """
 
-from __future__ import annotations
-
 import json
 import urllib.request
 from collections import Counter

@@ -1,7 +1,5 @@
 """`cluster up` in an empty lab without a terminal: as it is, with passwords in AWS, and killed in every step."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`backup drill` through the lab's client host tells good backups from bad ones and leaves nothing, even if killed."""
 
-from __future__ import annotations
-
 import math
 import os
 import pwd

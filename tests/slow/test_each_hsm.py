@@ -1,7 +1,5 @@
 """`sync check --via each-hsm` as an ordinary user of a client host, against `--via lab-node` and other clients."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -3,8 +3,6 @@
 `tests/support/parsers.py` lists them. Findings stay in `build/fuzz`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import shlex

@@ -3,8 +3,6 @@
 With -s, the number of commands that the advice needs is printed.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Every command that `posture check` prints for an identity rule works as printed, and touches no other principal."""
 
-from __future__ import annotations
-
 import json
 
 import boto3

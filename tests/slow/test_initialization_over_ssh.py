@@ -4,8 +4,6 @@ Passwords are typed at a terminal. Meanwhile every new process of this machine, 
 for them.
 """
 
-from __future__ import annotations
-
 import secrets
 import shlex
 import time

@@ -3,8 +3,6 @@
 Each test runs as root on a scratch host, with init scripts or with systemd.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import socket

@@ -1,7 +1,5 @@
 """Each key and user fault is one problem in every command, its steps work as printed, and a repair clears it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

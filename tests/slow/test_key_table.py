@@ -4,8 +4,6 @@
 `password`, and the line `pin = "…"`. The token must be empty; the keys stay on it.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import tomllib

@@ -4,8 +4,6 @@ A process dies right before or after a record of the journal, or up to 0.2 s lat
 its request waits 90 s when it is resumed. --seed chooses other moments, and --scale adds rounds.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ The copy is between two SoftHSM tokens, or one and an HSM of the lab. Both hold 
 transport key. After each kill the next run finishes the copy, and every token holds what it held, and the copy.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 Applications and careless administrators are played with boto3 and cloudhsm-cli.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator

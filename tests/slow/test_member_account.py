@@ -3,8 +3,6 @@
 The lab has no organization, so its trail, its bucket and its denial of regions are answered before a request leaves.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -3,8 +3,6 @@
 A failure shows the shortest walk. `-s` prints how often each situation was reached.
 """
 
-from __future__ import annotations
-
 import math
 
 import pytest

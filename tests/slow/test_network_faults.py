@@ -4,8 +4,6 @@ Only the HSMs that a fault concerns are affected. Before the fault and after it 
 The printed fixes, run with the AWS CLI, repair every fault that a command can repair.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """`posture check` finds each weakness of a lab and its account, and prints a fix that works."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """50,000 random keys, clicks, pastes and resizes, while answers arrive late."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

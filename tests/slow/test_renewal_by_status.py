@@ -1,7 +1,5 @@
 """Three renewals by nothing but what `status` prints. After each, jarsigner or curl judges, trusting only the root."""
 
-from __future__ import annotations
-
 import re
 import zipfile
 from datetime import UTC, datetime, timedelta

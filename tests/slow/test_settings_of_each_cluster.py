@@ -1,7 +1,5 @@
 """Tests commands in a lab whose context keeps passwords, CA file and client hosts for each cluster."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

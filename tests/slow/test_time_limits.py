@@ -1,7 +1,5 @@
 """Commands end within a second of their --timeout while AWS is slow, the HSMs are frozen or the client host hangs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 

@@ -3,8 +3,6 @@
 A machine is a home folder. What was bought and deleted is counted in the lab's CloudTrail.
 """
 
-from __future__ import annotations
-
 import atexit
 import math
 import os

@@ -1,7 +1,5 @@
 """Whole years of a team on the model of `tests/support/year`. `-rP` prints the events, the counts and the delays."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

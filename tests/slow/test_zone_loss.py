@@ -5,8 +5,6 @@ without hsmctl, with cloudhsm-cli and each client's configuration. Keys that are
 It needs 8 HSMs or more: the lab's client does not learn of further HSMs, as AWS's does.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import tomllib

@@ -1,7 +1,5 @@
 """Which of the known certificates raise an alarm, and that the list lasts."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """Tests that holds that cannot be read are errors, never a permission to remove something."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

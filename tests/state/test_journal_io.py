@@ -1,7 +1,5 @@
 """Tests that the journal loses no record, survives crashes, detects changes and refuses secrets."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

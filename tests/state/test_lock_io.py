@@ -1,7 +1,5 @@
 """Tests that a lock admits one process, names it to others, and is free after its death."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

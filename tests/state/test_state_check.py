@@ -1,7 +1,5 @@
 """Tests that damage in the state folder is named with a repair, and that a garbled journal is still read."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Every cause of `status` has a scene in which an application judges its step, or a reason why it has none."""
 
-from __future__ import annotations
-
 import re
 from datetime import timedelta
 from pathlib import Path

@@ -3,8 +3,6 @@
 A new check is tried without a change here. If it may pass although it is blind in one way, a table below must say why.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Callable, Iterable, Mapping

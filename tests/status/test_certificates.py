@@ -1,7 +1,5 @@
 """What a command has read of a certificate reaches `status`, the metrics and the audit, until it is renewed."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from datetime import timedelta

@@ -4,8 +4,6 @@ The columns are `status`, `status --host`, `sync check`, `user list` and `client
 what `status` found, and `sync watch` what `sync check` found.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

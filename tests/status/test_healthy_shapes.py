@@ -3,8 +3,6 @@
 Every shape runs by default, with the pairs that have shown a fault; all other pairs are marked `slow`.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from datetime import timedelta

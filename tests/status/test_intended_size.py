@@ -1,7 +1,5 @@
 """The intended size of a cluster, parked clusters and restore tests, and the advice about them."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A scrape is answered at once from the last collection, with its age; a file is written in one step."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """What `metrics` serves, writes and prints; systemd accepts the units."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

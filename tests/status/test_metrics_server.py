@@ -1,7 +1,5 @@
 """Tests that clients which connect and send nothing, or too much, do not stop the metrics."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack

@@ -4,6 +4,7 @@ import sys
 from dataclasses import fields, replace
 from datetime import timedelta
 from functools import cache
+from typing import get_origin
 
 import pytest
 from support.healthy.shaped_world import ShapedWorld
@@ -16,7 +17,7 @@ from support.world_faults import FAULTS
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Sample
-from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.past_drills import PastDrill
@@ -140,7 +141,7 @@ SAMPLES = {
     "damaged journal": lambda: healthy_facts(journal_losses=Ok(["a line is damaged"])),
 }
 """Facts with each kind of problem."""
-READS = [field.name for field in fields(Facts) if field.type.startswith("Outcome[")]
+READS = [field.name for field in fields(Facts) if get_origin(field.type) is Outcome]
 ALERTING = (StatusSeverity.CRITICAL, StatusSeverity.WARNING)
 
 

@@ -1,7 +1,5 @@
 """`status` in every format, its exit codes, and that one failed source or region hides no other."""
 
-from __future__ import annotations
-
 import json
 import threading
 from dataclasses import replace

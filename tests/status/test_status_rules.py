@@ -1,7 +1,5 @@
 """Each rule for a cluster's status: what is bad, what is ok, and that missing data is never ok."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import fields, replace

@@ -1,7 +1,5 @@
 """A timeline sorts all sources by time, names those it could not read, and never takes silence for "no events"."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The output of `timeline`, what it hides by default, and its exit codes."""
 
-from __future__ import annotations
-
 import csv
 
 import pytest

@@ -1,7 +1,5 @@
 """`timeline` names the user and the label of a deleted key, in a log of any size and layout."""
 
-from __future__ import annotations
-
 import shlex
 from datetime import timedelta
 

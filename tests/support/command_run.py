@@ -1,7 +1,5 @@
 """Runs a command line in this process on a test world; returns its output and exit code."""
 
-from __future__ import annotations
-
 import atexit
 import io
 import json

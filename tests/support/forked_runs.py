@@ -1,7 +1,5 @@
 """Runs commands and labs for the slow tests. Each command is a child of this process, which has imported hsmctl."""
 
-from __future__ import annotations
-
 import atexit
 import json
 import logging

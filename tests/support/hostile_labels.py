@@ -1,7 +1,5 @@
 """A test world with keys whose labels contain markup, formulas, control characters and invalid UTF-8."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from support.world import HSMS, World, aes

@@ -1,7 +1,5 @@
 """JSON Schemas (draft 2020-12) of the documents, derived from their dataclasses."""
 
-from __future__ import annotations
-
 import types
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass

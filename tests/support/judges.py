@@ -4,8 +4,6 @@ Several judges exit with 0 for a bad input, so tests ask them only here; `tests/
 The JSON schemas are in `schema_check.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Runs the examples of the manual on a `World`, with the context `prod` in a real configuration file."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from contextlib import chdir, redirect_stderr, redirect_stdout

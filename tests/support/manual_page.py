@@ -6,8 +6,6 @@ the region, the place of the SSH configuration, and that of /opt/cloudhsm. An `s
 In a test with `compares_output`, each command must also print what the page shows.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

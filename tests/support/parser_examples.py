@@ -1,7 +1,5 @@
 """Valid inputs of each parser in `parsers.py`, from which tests and the fuzzer make damaged ones."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator, Mapping

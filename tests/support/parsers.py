@@ -3,8 +3,6 @@
 A parser returns a result or raises the error that its callers expect. The tests and the fuzzer share this table.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The cluster and keys that tests use unless they say otherwise."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256

@@ -8,8 +8,6 @@ differ from the real one in spacing, ids, addresses and times, and `…` stands 
 the test that names its procedure with `compares_output`.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import defaultdict

@@ -4,8 +4,6 @@ Each thread has a time of its own. It begins at that of the thread that started 
 has waited until then. So work that runs in parallel takes as long as it would really, whatever the machine's load.
 """
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from contextvars import ContextVar, copy_context
 from dataclasses import replace

@@ -4,8 +4,6 @@
 `world.hsmctl()`. Time passes only when the code sleeps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta

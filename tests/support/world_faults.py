@@ -1,7 +1,5 @@
 """Every fault of the lab, done to the world in memory as AWS and cloudhsm-cli would show it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Work with single objects in a child process, through p11-kit, behind TLS and with NSS."""
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The interface `Tokens`, with an agent in a child process and behind TLS, also with faults."""
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

@@ -1,7 +1,5 @@
 """Verification of ECDSA signatures on every curve, and of malformed ones."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """Key names, purposes and named attributes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """Joining the halves of key pairs from a listing."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

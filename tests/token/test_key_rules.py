@@ -1,7 +1,5 @@
 """Display of labels, ids and algorithms, and limits of new keys."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Key commands with the real agent on SoftHSM, over OpenSSH's server and behind `exec`."""
 
-from __future__ import annotations
-
 import ast
 import fcntl
 import os

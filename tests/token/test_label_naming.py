@@ -1,7 +1,5 @@
 """When a label is enough to name a key."""
 
-from __future__ import annotations
-
 import pytest
 
 from hsmctl.token.rules.key import Identity, Key, ObjectClass

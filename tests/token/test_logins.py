@@ -1,7 +1,5 @@
 """Which token gets which password."""
 
-from __future__ import annotations
-
 import os
 
 from support.world import World

@@ -1,7 +1,5 @@
 """The PIN breaker: a refused PIN is tried only once on a machine, until it changes or the breaker is reset."""
 
-from __future__ import annotations
-
 import json
 import stat
 import subprocess

@@ -1,7 +1,5 @@
 """PKCS#11 URIs."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Which keys may be used for proofs, and the verification of their signatures."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime

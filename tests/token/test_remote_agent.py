@@ -1,7 +1,5 @@
 """Token agents on client hosts, over OpenSSH's own server."""
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

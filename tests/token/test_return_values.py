@@ -1,7 +1,5 @@
 """Explanations of PKCS#11 return values."""
 
-from __future__ import annotations
-
 import pytest
 
 from hsmctl.agent.ckr import RETURN_VALUES, ckr_name

@@ -1,7 +1,5 @@
 """Verification of signatures while other replicas still answer."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from hsmctl.base.evidence import Ok

@@ -1,7 +1,5 @@
 """A library with several clusters logs in to the named one or to none; one with a single HSM is refused at once."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import time

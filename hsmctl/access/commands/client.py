@@ -1,7 +1,5 @@
 """The `client` commands: list, check, add, remove, configure and fix client hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial

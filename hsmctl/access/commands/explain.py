@@ -4,8 +4,6 @@ It searches the given text, or standard input, for errors that hsmctl knows, and
 for each. It needs neither AWS nor a cluster.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

@@ -5,8 +5,6 @@ does not try it again until the operator resets the record. `RefusedLogins` read
 machine and in a team's shared state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime

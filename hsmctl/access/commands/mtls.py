@@ -1,7 +1,5 @@
 """The `mtls` commands: show, register and remove trust anchors, and switch enforcement on or off."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime

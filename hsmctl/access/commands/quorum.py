@@ -1,7 +1,5 @@
 """The `quorum` commands, for changes that several users must approve (M of N access control)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime

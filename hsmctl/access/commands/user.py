@@ -1,7 +1,5 @@
 """The `user` commands: list, create, delete, unlock and repair HSM users, and manage their MFA."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ The mTLS services use these checks to predict whether the HSMs will accept an an
 All certificates are passed as PEM text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from pathlib import Path

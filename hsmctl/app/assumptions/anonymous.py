@@ -5,8 +5,6 @@ small numbers, the words in ordinary_words.txt, and codes, IAM actions and JSON 
 A member is a key of a JSON object.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

@@ -5,8 +5,6 @@ and how fast a new key reaches another HSM. The sampled entries are kept, so tha
 their fields in a bug report.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from datetime import timedelta
 

@@ -4,8 +4,6 @@ The tests cover IAM permissions, CloudWatch metrics, CloudTrail events, quotas, 
 They only read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import partial

@@ -3,8 +3,6 @@
 `report.py` puts the transcripts of the answers into a bug report, and `library.py` reuses the key listing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

@@ -4,8 +4,6 @@ It logs in once, with a stored password, and checks the library's vendor mechani
 that cloudhsm-cli listed with CloudWatch's key count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 

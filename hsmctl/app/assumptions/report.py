@@ -6,8 +6,6 @@ log.
 The report keeps the paths and types of their JSON members, and replaces most values by their form, such as "digits".
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

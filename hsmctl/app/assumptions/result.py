@@ -4,8 +4,6 @@
 it may contain only fixed words, numbers, and texts that match a narrow pattern. Everything else belongs in `detail`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, replace

@@ -8,8 +8,6 @@ cloudhsm-cli, the PKCS#11 library and the audit log run in order, because they u
 command's time limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial

@@ -3,8 +3,6 @@
 They work on the configuration file, and send nothing to AWS or an HSM.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from importlib import import_module

@@ -3,8 +3,6 @@
 The lab has its context in a file of its own, and is listed if that file exists.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hsmctl.base.command import Command

@@ -4,8 +4,6 @@ A key is a dotted path such as `clients.app1.host`, relative to a context. `Conf
 parses the arguments, chooses the context and the section, and validates user names and the settings of the UI.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The work is done by `Setup` in `app/setup`, which the terminal UI uses too. This
 that need not be asked for, asks the remaining questions at the terminal, and prints the result.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -5,8 +5,6 @@ passwords, and the lab. The assumptions are tested against a cluster by `app/ass
 `DoctorRow` with a next step, and `--out` writes an anonymous bug report.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import stat

@@ -4,8 +4,6 @@ A topic is a page of the manual, or a section that has a name of its own. Words 
 are searched for in the manual.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The commands `journal verify` and `journal accept`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hsmctl.app.commands.team import BREAK_GLASS, REASON, machine_lines

@@ -1,7 +1,5 @@
 """The commands `operation list`, `show`, `resume` and `abandon`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The commands `team status`, `unlock`, `offline` and `online`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime

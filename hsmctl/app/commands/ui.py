@@ -5,8 +5,6 @@ options, starts the lab if it is needed, asks for MFA codes while the terminal i
 file.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

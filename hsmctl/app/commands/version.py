@@ -3,8 +3,6 @@
 Without options, `__main__.py` prints the version before this module is loaded.
 """
 
-from __future__ import annotations
-
 import platform
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@
 to it for the later parts. The operator is asked only what options, the environment and AWS do not answer.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ implement. `Answers` holds what the command's options have answered in advance, 
 terminal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -5,8 +5,6 @@ being set up. An answer is first tried out without saving it, and is written to 
 worked, so an interrupted setup loses nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 

@@ -5,8 +5,6 @@ login" if hsmctl can run commands on it; `connection.consoles.names()` lists tho
 without a login, so that only its network path is checked.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

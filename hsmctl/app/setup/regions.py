@@ -4,8 +4,6 @@
 be read apart from regions without clusters, so that a denied request is never reported as "no cluster".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ the crypto users' passwords (`users.py`). It ends with a sync check of each clus
 hosts; the answers are saved as a context in the configuration file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 

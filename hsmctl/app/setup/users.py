@@ -5,8 +5,6 @@ or place, such as `secretsmanager:NAME`, and never the password itself. It is te
 skipped user becomes "count only": checks compare the number of its keys, but do not list them.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from functools import partial

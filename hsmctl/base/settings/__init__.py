@@ -3,8 +3,6 @@
 `loader.py` reads the configuration file into these classes, and `editor.py` changes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from decimal import Decimal

@@ -4,8 +4,6 @@
 HSM. Each `_check_…` function yields the problems of one setting or section.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

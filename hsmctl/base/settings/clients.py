@@ -4,8 +4,6 @@ hsmctl can run programs on a client that is `remote`, which means that it has a 
 that is named `local`. One with only a `source`, its identity in AWS, serves for network checks alone.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.command import Command
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings.hints import HOST, INSTANCE, NAME, set_client

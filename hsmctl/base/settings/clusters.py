@@ -7,8 +7,6 @@ in a password's source or in `customer_ca` stands for each cluster's name. `for_
 For example, the path `vault/{cluster}/admin` becomes `vault/prod/admin` for the cluster named prod.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import replace

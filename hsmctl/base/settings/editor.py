@@ -9,8 +9,6 @@ locates a value in the document, such as `("context", "prod", "clients", 0, "hos
 waiver, cluster or account; the first four parts of a path lead to it.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

@@ -4,8 +4,6 @@ Each class mirrors one table of the configuration file, and its fields are that 
 tables and builds these objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -4,8 +4,6 @@ Nothing is changed here. Where only the operator knows a value, the command has 
 which must be replaced, and which a form in the terminal UI asks for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ dotted name as `config set` takes it, such as `clients.app1.host`. A *member* is
 waiver, cluster or account.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 `tomllib` keeps no positions, so the text is scanned line by line for table headers and assignments.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Mapping

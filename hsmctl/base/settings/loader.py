@@ -8,8 +8,6 @@ The AWS SDK reads AWS's own variables and files. Only AWS_ENDPOINT_URL is read h
 whether a context can be the lab.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import replace

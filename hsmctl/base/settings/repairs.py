@@ -3,8 +3,6 @@
 If the setting `customer_ca` is missing, the hint is to set it. If it is set, the file must be corrected instead.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.errors import HsmctlError, NoCustomerCa
 from hsmctl.base.settings.hints import CA_ON_HOSTS, SET_CUSTOMER_CA
 

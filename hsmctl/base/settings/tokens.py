@@ -4,8 +4,6 @@ A token is either a CloudHSM cluster, reached through Client SDK 5, or another d
 has only other devices works without AWS, so commands skip their AWS calls for it.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -5,8 +5,6 @@ changes one statement at a time. On a whole document it would drop the comments 
 below the comment that belongs to the next section.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections import Counter

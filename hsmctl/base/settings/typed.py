@@ -4,8 +4,6 @@
 becomes the table of a password's source. The key's type in `keys.py` selects the parser.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -8,8 +8,6 @@ They raise UsageError, mostly with a `config set` command as the hint. An unknow
 known key.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from datetime import date

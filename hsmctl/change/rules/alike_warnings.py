@@ -1,7 +1,5 @@
 """Folds the warnings of a plan that differ only in a name, such as the same warning about three hosts."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 

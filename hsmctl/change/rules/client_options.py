@@ -4,8 +4,6 @@ A client host's SDK configuration has the addresses of the HSMs, and is *stale* 
 whether the plan also updates the hosts, and whether it may go on if a host cannot be updated.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 ALLOW_STALE = "--allow-stale-clients"

@@ -5,8 +5,6 @@ An operation yields `OperationStarted`, then `StepStarted`, any `StepProgress` a
 as an exception. An operation with a sequel goes on with the events of that, in place of its own last one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """The answer to a request with --if-missing whose object exists as requested."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

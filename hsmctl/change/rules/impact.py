@@ -1,7 +1,5 @@
 """What a kind of step does to keys, access and other people's things. The guards of a plan follow from that."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Flag, auto
 

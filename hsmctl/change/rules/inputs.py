@@ -5,8 +5,6 @@ of step is a subclass of `Inputs`; so is a group of inputs that several steps sh
 For example, the fields `count=2, zones=("a", "b")` are stored as `{"count": "2", "zones": "a b"}`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import MISSING, dataclass, fields
 from enum import Enum

@@ -4,8 +4,6 @@ The checks are implemented in several areas that may not import each other, so t
 stored with each plan in the journal, and must not change.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 LAST_COPY_WAIVER = "--allow-last-copy"

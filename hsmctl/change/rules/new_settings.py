@@ -5,8 +5,6 @@ that as `NewSettings`. `change/saving.py` either adds a step that writes them, o
 command.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass

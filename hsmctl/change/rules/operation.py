@@ -8,8 +8,6 @@ An operation is *open*, and can be resumed, until its last step is done, until i
 or until an operator abandons it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

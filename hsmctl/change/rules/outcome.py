@@ -1,7 +1,5 @@
 """The five words for how far a change has come, and the sentence with which every screen shows it."""
 
-from __future__ import annotations
-
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.change.rules.event import ENDED_EARLY

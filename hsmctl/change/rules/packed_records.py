@@ -4,8 +4,6 @@ The journal's summary drops old operations, but must keep every record of the `L
 thousands. They are compressed in blocks, so that only a command that asks for them pays for parsing them.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import zlib

@@ -20,8 +20,6 @@ A step must mean the same in that process, which can have another folder, other 
 If a step can prompt for a password that planning has not asked for, name it in `secrets`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta

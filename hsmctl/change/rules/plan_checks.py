@@ -4,8 +4,6 @@ A plan can have dozens of checks, many of them repeated for each step. The opera
 were incomplete, and needs only the number of those that passed. Nothing here affects whether the plan may run.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hsmctl.change.rules.interlock import SafetyCheck

@@ -5,8 +5,6 @@ To a person they are one action. So the steps "create A, create B, wait for A, w
 the step numbers (1, 3) and (2, 4). The journal and JSON keep the steps' own numbers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta

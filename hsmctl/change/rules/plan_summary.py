@@ -5,8 +5,6 @@ shown as one line with their number and the first few labels. Checks are merged 
 so a failure is never hidden among passes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -10,8 +10,6 @@ The operator can *waive* some failed checks with an option and a reason, as in `
 `met`, although it does not `hold`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 

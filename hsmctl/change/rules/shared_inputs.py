@@ -3,8 +3,6 @@
 Every field has a default, so these classes can read any step, whatever its action and the version that stored it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hsmctl.change.rules.inputs import Inputs

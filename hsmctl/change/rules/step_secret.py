@@ -4,8 +4,6 @@ A prompt can take any time, so the secrets that an action has are read before th
 UI asks for them and tests them even before the operation starts (`app/plan_secrets.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

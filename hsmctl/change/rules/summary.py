@@ -11,8 +11,6 @@ The package `state` feeds the records to a `Summarizer` and caches its state. To
 `FORMAT`, which renews stored summaries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass

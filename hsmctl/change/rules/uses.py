@@ -5,8 +5,6 @@ An interrupted operation may be resumed in another folder, with other settings o
 `Uses`, and `change/surroundings.py` refuses to resume if one of them has changed its meaning.
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 from pathlib import Path

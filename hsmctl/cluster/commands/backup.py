@@ -1,7 +1,5 @@
 """The `backup` commands: list, copy, share, delete and undelete backups, and check their age."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta

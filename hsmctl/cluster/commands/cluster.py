@@ -4,8 +4,6 @@ The group's other commands are imported from their modules only when they are us
 they need, because scripts run `cluster list` often.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

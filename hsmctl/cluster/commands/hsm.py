@@ -3,8 +3,6 @@
 `read_ahead` and `reads_ahead` only save time: they start the requests that planning will need in the background.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

@@ -4,8 +4,6 @@
 and `hsm_table` formats them as text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta

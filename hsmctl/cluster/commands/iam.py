@@ -5,8 +5,6 @@ stored in AWS, roles in other accounts, and the team's shared state in S3. The p
 created in AWS.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -4,8 +4,6 @@ The command that needs approval writes a bundle and polls it with `collect`. App
 sign`, either to the file itself or to copies in the same folder.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -4,8 +4,6 @@ A cluster has one log group, with a stream for each HSM (user guide, get-hsm-aud
 makes single, bounded queries; `AuditLogs` in `cluster/audit_logs.py` decides which ones a large log needs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

@@ -3,8 +3,6 @@
 A request that changes something is sent only once; reads are retried.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from functools import cached_property

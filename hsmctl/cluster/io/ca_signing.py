@@ -5,8 +5,6 @@ Constraints, EC P-384 or RSA 3072 and SHA-384, valid for 3652 days; its key is e
 written here. In all functions, `moment` is the current time and `authority` is the CA's certificate in PEM.
 """
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 
 from cryptography import x509

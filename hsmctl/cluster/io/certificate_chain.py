@@ -5,8 +5,6 @@ CSR must be for that HSM's key. The chains are verified one certificate at a tim
 A failure raises Denied. Each successful check returns a `HardwareStatement`, a sentence for the operator.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

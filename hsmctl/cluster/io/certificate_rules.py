@@ -10,8 +10,6 @@ signed up to a self-signed root; a single certificate has at most 8 KB. AWS KMS 
 anchor of a key store, so a longer one gets a warning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime

@@ -5,8 +5,6 @@ second. So the number of pages is limited, and each result says whether it is co
 "get-api-logs-using-cloudtrail" in the CloudHSM user guide.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ The file is given with `--ca` or by the setting `customer_ca`. The code that ins
 this module to recognize a wrong or expiring CA.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from pathlib import Path
 from typing import Self

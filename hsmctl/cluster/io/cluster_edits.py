@@ -3,8 +3,6 @@
 Each request is sent only once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any

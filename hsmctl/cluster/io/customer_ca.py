@@ -4,8 +4,6 @@ Clients need that certificate to connect, also to a cluster that is restored fro
 setting `customer_ca`. The X.509 code is imported only when the check runs, because it loads slowly.
 """
 
-from __future__ import annotations
-
 from hsmctl.aws.cluster import Cluster
 from hsmctl.connection import Service
 

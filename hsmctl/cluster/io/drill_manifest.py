@@ -1,7 +1,5 @@
 """Looks on this machine for the manifest that an earlier restore test has used."""
 
-from __future__ import annotations
-
 from hashlib import file_digest
 from pathlib import Path
 

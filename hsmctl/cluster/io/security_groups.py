@@ -4,8 +4,6 @@ Plans such as those of `client add` and `client remove` use it to let client hos
 that back.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

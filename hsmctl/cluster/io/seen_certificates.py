@@ -5,8 +5,6 @@ again. The caller supplies two labels: `name` says where the certificate is, suc
 such as an SDK component or a crypto user.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import datetime
 from hashlib import sha256

@@ -4,8 +4,6 @@ The data comes from EC2 and Service Quotas, and goes into the preconditions of p
 Zones and quotas are optional: if AWS does not give them, the methods return no zones and the documented default quota.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@
 allows: a CIDR prefix or the id of a security group. hsmctl recognizes its own rules by their description.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ In the user guide's samples, an application logs in with one session and works w
 the lowest bits. AWS does not promise that, so a user who is known only from such a session is marked as inferred.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

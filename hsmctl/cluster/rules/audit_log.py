@@ -13,8 +13,6 @@ logs to see which HSM a change did not reach. An entry can also be lost or late,
 HSM with gaps in its log is left out.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from bisect import bisect_left, bisect_right

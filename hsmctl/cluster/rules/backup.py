@@ -4,8 +4,6 @@ The service `Backups` passes in what it has read from AWS and the journal. It ge
 results for `backup check` (user guide, backups and sharing).
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ HSM that is left out could miss the change. The texts from here appear in that p
 `status` shows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from hsmctl.aws.cluster import Hsm

@@ -7,8 +7,6 @@ A restored copy has the same CA and users as its original, and can get the addre
 address counts for the cluster that has it now, or else for the one that had it last according to the journal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 

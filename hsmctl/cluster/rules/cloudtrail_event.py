@@ -1,7 +1,5 @@
 """One call to AWS, as CloudTrail has recorded it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """The options of a new cluster, and those inputs of the steps in `clusters.py` that other code reads."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 

@@ -7,8 +7,6 @@ The functions here align the samples by minute, and say how large the gaps are a
 the safety checks of changes build on them; `lasting_gaps.py` decides whether a gap on a busy cluster means a loss.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta

@@ -4,8 +4,6 @@ Except for `check_options`, which raises an error, the checks return `Preconditi
 failed. The limits are from the user guide (create-cluster, CloudHSM quotas).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ agent. The warnings say what it will do about a plan's changes and how to reconc
 None of these tools tags what it creates unless it is told to, so a resource without any sign can still be managed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

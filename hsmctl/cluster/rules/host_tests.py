@@ -4,8 +4,6 @@ A stored problem of a host has the id of one test, and ends when that test passe
 command reports only the tests that it has carried out. One that it skipped, or that ended in doubt, changes nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Tells from an HSM's `HsmUnhealthy` values, which arrive minutes late, whether it had failed at an earlier time."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta

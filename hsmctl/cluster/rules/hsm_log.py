@@ -11,8 +11,6 @@ Reading can also fail or time out. So before a caller concludes anything from a 
 and `left_out_opcodes`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

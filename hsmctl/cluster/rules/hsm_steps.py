@@ -1,7 +1,5 @@
 """The inputs of the steps in `hsm_actions.py` that other code reads and changes, and the checks of their outcome."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ The options `--only`, `--in` and `--tag` limit a policy to a cluster, a region o
 DeleteHsm, stay unlimited. The command prints these warnings with the policy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hsmctl.aws.cluster import DRILL_TAG

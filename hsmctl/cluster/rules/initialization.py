@@ -8,8 +8,6 @@ the hardware, sign the CSR with the operator's CA, call InitializeCluster, activ
 because CloudHSM makes a new CSR when it replaces the first HSM: the old signature is then refused.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

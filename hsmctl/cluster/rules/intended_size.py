@@ -4,8 +4,6 @@ The operator can state it with the settings `min_hsms` and `min_azs`; the defaul
 report a cluster that is smaller. The safety checks before a change do not use these settings.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster

@@ -18,8 +18,6 @@ A pair of HSMs is *quiet* (`is_quiet`) if neither count has changed more than fo
 of a single minute means something only for a quiet pair.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta

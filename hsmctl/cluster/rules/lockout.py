@@ -1,7 +1,5 @@
 """Says what remains when no admin can log in. Only an admin can unlock a user, and AWS cannot reset one."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime, timedelta
 

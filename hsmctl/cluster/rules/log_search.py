@@ -5,8 +5,6 @@ Callers of `AuditLogs` pass a `LogSearch` for the entries that they need, such a
 but never less.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 

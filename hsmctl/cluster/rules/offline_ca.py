@@ -5,8 +5,6 @@ it again with the certificate. This module recovers the options of the first run
 command repeats them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ An order has *failed* if AWS rejected it with a service error, had an internal f
 two cases it is *unanswered*: an HSM may still come of it, until the waiting time is over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta

@@ -5,8 +5,6 @@ has no HSMs, or which addresses they had, so both are derived from the setting `
 Operations are passed oldest first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta

@@ -11,8 +11,6 @@ to the higher one, and the audit logs show no new key: AWS has then copied what 
 For the time before any HSM that stays was counted, the HSMs of that time stand in. Replacing them ends no doubt.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ ends with any pass of that backup or a newer one.
 Every `drills` parameter must be sorted newest first, as `past_drills` returns it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

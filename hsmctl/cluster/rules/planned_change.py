@@ -3,8 +3,6 @@
 Checks show that as pending. A guard asks here only to be stricter, because a plan must not excuse itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta

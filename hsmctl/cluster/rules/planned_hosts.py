@@ -1,7 +1,5 @@
 """Keeps the check of a client host from blaming it for what a running change of HSMs has planned."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tells a cluster that an operator has retired from one that was lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hsmctl.change.rules.operation import Operation

@@ -1,7 +1,5 @@
 """Tells which users, passwords, signing keys and trust anchors a change revokes. Older backups still have them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

@@ -6,8 +6,6 @@ Sources: user guide (custom key stores, backups, HSM metrics), KMS developer gui
 two zones).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace

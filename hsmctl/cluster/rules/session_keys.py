@@ -8,8 +8,6 @@ A token key is copied to the other HSMs, and its deletion is logged as a tombsto
 either destroyed, or ends with its session without an entry of its own.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 

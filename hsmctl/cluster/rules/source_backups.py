@@ -1,7 +1,5 @@
 """Decides which restored clusters still need the backup that they were created from, and when a backup expires."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta

@@ -9,8 +9,6 @@ A host tells only how many HSMs it reaches. Those that it misses are known by na
 A plan cannot wait for a metric, so `expect_life` says when it may count on one. Its deletion then waits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime

@@ -5,8 +5,6 @@ the warning when they end or are interrupted. It is derived from the cluster's s
 operation.
 """
 
-from __future__ import annotations
-
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.cluster.rules.actions import ClusterAction

@@ -7,8 +7,6 @@ Some zones have no CloudHSM (user guide, regions). AWS accepts a subnet there an
 text of that refusal are UNCONFIRMED.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime

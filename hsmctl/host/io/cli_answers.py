@@ -9,8 +9,6 @@ objects, missing members. All known forms are read, and unknown members are kept
 missing list or an entry without its name is an error, never an empty answer.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

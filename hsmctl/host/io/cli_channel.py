@@ -6,8 +6,6 @@ command never needs a login, so the mode is known before any password is sent. S
 quorum tokens, work only in an interactive session.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing

@@ -13,8 +13,6 @@ SDK 5 addresses clusters and never a single HSM, so every answer covers the HSMs
 that ends in Unreachable may have happened; check before repeating it.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@ mode did not start gets a file in hsmctl's state folder, so that later commands 
 a cache: one that is missing, damaged, old or not writable costs only that wait.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from contextlib import suppress

@@ -5,8 +5,6 @@ printed before the next prompt. A secret is sent only after the question for it 
 must not appear in the output. An unexpected question ends the session; hsmctl does not guess a reply.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress

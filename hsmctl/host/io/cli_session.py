@@ -9,8 +9,6 @@ A "token" here is a challenge that the HSM writes into a JSON file, and that mus
 signed; None if the command needs no quorum.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

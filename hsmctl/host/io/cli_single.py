@@ -5,8 +5,6 @@ credentials and keeps them. The program takes the PIN from its environment. A co
 standard input, so it is in no command line and in no file.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence

@@ -5,8 +5,6 @@ output of cloudhsm-cli goes to that listener. Afterwards it reads the difference
 which is a JSON object (the "envelope") with `error_code` 0, is kept only as its shape: its members and their types.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Collection
 from dataclasses import dataclass, field

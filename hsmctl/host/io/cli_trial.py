@@ -4,8 +4,6 @@ Inside `with cli_trial(...)`, every console that is opened uses the given mode a
 The values travel in a context variable, so the services in between need no extra parameters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

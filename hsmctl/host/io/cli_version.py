@@ -4,8 +4,6 @@
 for the hint in an error.
 """
 
-from __future__ import annotations
-
 import re
 
 from hsmctl.base.errors import Conflict

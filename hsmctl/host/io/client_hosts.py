@@ -5,8 +5,6 @@ behind a command such as `kubectl exec`. If the built-in client cannot log in, t
 command. Most callers lease one shared connection for each host.
 """
 
-from __future__ import annotations
-
 import shlex
 import socket
 import subprocess

@@ -5,8 +5,6 @@ where possible. Those accept no addresses for a file with several clusters, so h
 itself, and also an entry's cluster id.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import platform

@@ -4,8 +4,6 @@ A host is suitable if it serves the cluster, trusts the cluster's CA and reaches
 context, and `HostChoice` tries them in order. The result is a `CliConsole`.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress

@@ -1,7 +1,5 @@
 """Connects to the configured client hosts on which hsmctl can run commands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import NamedTuple, Protocol

@@ -4,8 +4,6 @@ An operation stores these descriptions, so that a later resume can notice that a
 that could be secret are left out or reduced to a short digest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from hashlib import sha256

@@ -8,8 +8,6 @@ The command is run once, and `multiplexed_session.py` opens all shells and conne
 host without python3 does each shell need a session of its own.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import selectors

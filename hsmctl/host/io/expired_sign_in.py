@@ -1,7 +1,5 @@
 """Recognizes that the AWS CLI behind a ProxyCommand or an `exec` command has failed because its sign-in has expired."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

@@ -6,8 +6,6 @@ the host is asked only for `sh`, and commands go through its standard input. Wha
 skipped, or is quoted in the error if no marker comes.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import shlex

@@ -5,8 +5,6 @@ files. Its command lines are constant. Paths and contents go through standard in
 cannot see them.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

@@ -5,8 +5,6 @@ namespaces from which only one HSM's address is reachable. A change on one HSM w
 resulting `ReadingSession` can only log in, and list keys and users.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass

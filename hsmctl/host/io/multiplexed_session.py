@@ -4,8 +4,6 @@ A session can take seconds to start, and each one is an entry in an audit log. S
 `agent/multiplexer.py` in its first one. This is the other end of that program.
 """
 
-from __future__ import annotations
-
 import itertools
 import queue
 import threading

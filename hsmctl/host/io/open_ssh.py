@@ -8,8 +8,6 @@ it.
 `time.monotonic()`.
 """
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import time

@@ -4,8 +4,6 @@ Since OpenSSH 9.8, sshd blocks an address after a few connections that end in a 
 empty file in hsmctl's state folder. The files are a cache: one that is missing or not writable costs one failed login.
 """
 
-from __future__ import annotations
-
 import hashlib
 import time
 from collections.abc import Sequence

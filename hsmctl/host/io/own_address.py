@@ -1,7 +1,5 @@
 """Finds the address from which this machine connects to another."""
 
-from __future__ import annotations
-
 import socket
 
 from hsmctl.host.rules.probe import PORTS

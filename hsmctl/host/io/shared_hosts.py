@@ -4,8 +4,6 @@
 any lease is open, and for a short time afterwards. A connection that has failed is not leased again.
 """
 
-from __future__ import annotations
-
 import atexit
 import threading
 import time

@@ -4,8 +4,6 @@ Given a machine's DNS names and addresses, this returns what to pass to `ssh`, s
 machine apply. `ssh -G` cannot list aliases, so the `Host`, `HostName` and `Include` lines are read from the file.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import re

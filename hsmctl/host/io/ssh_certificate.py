@@ -5,8 +5,6 @@ transports certificates but does not check them, so host certificates are checke
 or certificate in the SSH wire format.
 """
 
-from __future__ import annotations
-
 import base64
 import time
 from datetime import UTC, datetime

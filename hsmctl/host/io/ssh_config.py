@@ -8,8 +8,6 @@ Without an ssh program, paramiko's parser reads the file. It ignores Include and
 so files with these keywords are refused.
 """
 
-from __future__ import annotations
-
 import getpass
 import hashlib
 import os

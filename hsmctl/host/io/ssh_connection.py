@@ -5,8 +5,6 @@ logged in to before the next. All hosts behind a jump host share one connection 
 twenty clients behind one bastion need one login there. That connection is closed with the last of them.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import shlex

@@ -5,8 +5,6 @@ Some calls of paramiko have no timeout; here every call ends at the deadline. Se
 lines are constant, because other users of the host can see them.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Sequence

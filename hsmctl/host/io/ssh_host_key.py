@@ -7,8 +7,6 @@ paramiko's reader is not used. It stops at the first @cert-authority or @revoked
 of the file and never matches a wildcard.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

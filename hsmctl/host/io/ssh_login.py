@@ -8,8 +8,6 @@ with the plain key, which such an agent does not have, and names RSA certificate
 both.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import copy

@@ -6,8 +6,6 @@ message, which is the only way to distinguish refused from timed out. So two pri
 pyproject.toml therefore limits paramiko's version, and a test fails if the methods disappear.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 import threading

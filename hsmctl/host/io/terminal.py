@@ -5,8 +5,6 @@ remote implementation. Echo is turned off before the program starts, so that sen
 wide, so that lines are not wrapped, and has the type `dumb`, so that there are few control sequences.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import select

@@ -1,7 +1,5 @@
 """Examines the client certificates and their private keys on a client host. A key never leaves the host."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import NamedTuple

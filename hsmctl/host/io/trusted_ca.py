@@ -5,8 +5,6 @@ so a cluster in another account or region can have the same ones, and the CA exp
 because a clone of the cluster has the same.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from hsmctl.aws.cluster import Cluster

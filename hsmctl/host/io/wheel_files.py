@@ -4,8 +4,6 @@ The host needs python-pkcs11 but may have no package index. So the wheels are re
 `--wheels` or through the operator's own pip setup. Each must have the SHA-256 hash that `rules/wheels.py` pins.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shlex
 import shutil

@@ -5,8 +5,6 @@ A `Shape` collects the members and types of all answers to one command. `differe
 hsmctl would misread.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ unknown message is passed on unchanged and without an explanation. Each entry na
 guide, or says who reported a message that AWS does not document.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

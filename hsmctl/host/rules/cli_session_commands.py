@@ -4,8 +4,6 @@ A quorum token ends with its session (user guide, quorum-auth-chsm-cli-admin), a
 that mode, `no_session` builds an error that lists the commands for the operator to type.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ AWS documents double quotes but no escapes (user guide, cloudhsm_cli-modes), so 
 refused. So is one with a leading hyphen, which would be read as an option.
 """
 
-from __future__ import annotations
-
 import re
 
 from hsmctl.base.errors import UsageError

@@ -6,8 +6,6 @@ or the PKCS#11 library, has its own configuration and is checked separately: ver
 file mode, retry mode, client certificate and the key availability check.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@
 provider, KMS key store error codes, and the words in which applications report a missing key. Nothing else is guessed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

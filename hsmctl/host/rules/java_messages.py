@@ -4,8 +4,6 @@
 do about it (`next`).
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command

@@ -5,8 +5,6 @@ A plan is stored and may be resumed from another folder, so it needs absolute pa
 tokens that it depends on.
 """
 
-from __future__ import annotations
-
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import SCHEME

@@ -5,8 +5,6 @@ register the anchor, check it on every HSM, give every client its certificate, c
 no order (user guide, cluster mtls); this one is hsmctl's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta

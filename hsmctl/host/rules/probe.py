@@ -4,8 +4,6 @@ A `ProbeTarget` is one port of one HSM, a `ProbeAnswer` classifies the outcome, 
 file opens no connections. A target can only be a port of an HSM, so the probe cannot be used to scan other addresses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum

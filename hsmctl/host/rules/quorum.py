@@ -8,8 +8,6 @@ Switching a quorum on needs M + 1 approvers, so that the loss of one does not bl
 practices for HSM user management). Later changes may use up that spare approver, but M must remain.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import json

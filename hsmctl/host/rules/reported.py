@@ -4,8 +4,6 @@ cloudhsm-cli merges the answers of the HSMs that the host is connected to. "Cove
 agree: `full` if all have the item, and `inconsistent` if not. `io/cli_answers.py` parses the JSON into `ReportedKey`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

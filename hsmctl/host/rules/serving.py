@@ -5,8 +5,6 @@ command of Client SDK 5 tells which cluster has answered, and a restored copy ha
 So only the configured HSM addresses can prove it; a cluster id in the configuration can only disprove it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

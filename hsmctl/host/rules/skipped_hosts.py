@@ -12,8 +12,6 @@ the operator, and flags that decide who hears of it:
 `is_stranded`: the host is meant for the cluster, but none of its configured addresses is an HSM any more.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hsmctl.base.command import Command

@@ -4,8 +4,6 @@ If a client's settings have `sudo = true`, hsmctl runs `sudo -n` there, without 
 The advice becomes the hint of the error.
 """
 
-from __future__ import annotations
-
 
 def sudo_fix(message: str, program: str = "all commands") -> str:
     """Return the advice for an error message of sudo, or of a shell that has no sudo.

@@ -7,8 +7,6 @@ every value that is not known to be good counts as a problem. A member that is l
 and is no reason for a repair.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ The agent needs python-pkcs11 and asn1crypto. `HostPython.wheel_set` selects the
 `io/wheel_files.py` obtains them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """`cluster activate`: set the first admin's password and create a second admin."""
 
-from __future__ import annotations
-
 import click
 
 from hsmctl.change.rules.plan import Plan

@@ -7,8 +7,6 @@ The steps other than `run` and `submit` have no plan. They call `begin_change`, 
 account allows no changes.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 The exit code says "partial" if something is left to do, such as a signature by an offline CA.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial

@@ -4,8 +4,6 @@ The steps of an activation (`initialization/activation.py`) call these methods. 
 that serves the cluster, does one thing and closes it again.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Opens the CA that signs a cluster's CSR, as the options of `cluster init` or `cluster up` selected it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial

@@ -4,8 +4,6 @@ The lab uses it as the customer CA that signs its clusters' CSRs. `ca_signing`, 
 is imported only when something is signed or created.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from pathlib import Path

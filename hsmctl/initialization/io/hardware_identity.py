@@ -5,8 +5,6 @@ manufacturer's root, which the operator supplies as files, and the CSR must have
 which imports the slow `cryptography`, is imported only when something is verified.
 """
 
-from __future__ import annotations
-
 from io import BytesIO
 from pathlib import Path
 from zipfile import BadZipFile, ZipFile, is_zipfile

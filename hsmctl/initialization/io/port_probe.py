@@ -4,8 +4,6 @@ Initialization does this just before it submits the cluster's certificate, so th
 without a host that can activate it.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 

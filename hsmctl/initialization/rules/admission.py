@@ -3,8 +3,6 @@
 `host_proofs.py` asks this while it checks a plan, when the cluster and its security group may not exist yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from ipaddress import ip_network
 

@@ -4,8 +4,6 @@ They wait for the restore. If they were pointed at a cluster without the keys, e
 free only for a restore, or if an operator has retired their cluster with `cluster delete` (`retired_ids`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hsmctl.aws.cluster import Cluster, ClusterState

@@ -4,8 +4,6 @@
 no cluster id, so addresses must be traced to clusters, including parked ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_address, ip_network

@@ -3,8 +3,6 @@
 `remaining_steps.py` lists the steps, and `up_actions.py` performs them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """The commands `integration plan`, `integration apply` and `integration remove`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import chain

@@ -1,7 +1,5 @@
 """The command `integration check`, and its output for people and for monitoring systems."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from textwrap import wrap

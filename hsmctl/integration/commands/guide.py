@@ -5,8 +5,6 @@ cluster's values and checks the cluster, the crypto user and the keys. The guide
 no access to AWS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from textwrap import wrap

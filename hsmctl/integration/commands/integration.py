@@ -1,7 +1,5 @@
 """The command group `integration`, for servers and programs that use keys on an HSM."""
 
-from __future__ import annotations
-
 from hsmctl.cli.verb import Noun
 from hsmctl.integration.commands.change import apply, plan, remove
 from hsmctl.integration.commands.check import check

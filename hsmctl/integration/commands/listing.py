@@ -3,8 +3,6 @@
 These commands print the records, and do not check that the services work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The command-line options of the `integration` commands."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from dataclasses import fields

@@ -4,8 +4,6 @@
 those on the host. Certificates are passed as PEM text.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

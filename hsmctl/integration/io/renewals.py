@@ -1,7 +1,5 @@
 """Applies the rule for renewals (`key/io/continuity.py`) to a key of an integration."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime

@@ -4,8 +4,6 @@
 input, so that no value in it, such as a PIN, appears in the shell's command line.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 

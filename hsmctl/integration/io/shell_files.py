@@ -5,8 +5,6 @@ on the host, and file contents travel in base64. The scripts identify a file by 
 their output and in the backup folder.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@ an HSM. The constants at the top are shell scripts. Most print lines of the form
 `ServiceHost._query` groups by name.
 """
 
-from __future__ import annotations
-
 import base64
 import ipaddress
 import re

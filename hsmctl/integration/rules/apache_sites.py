@@ -9,8 +9,6 @@ A parsed `Directive` has a `name` in lower case and its arguments in `values`. A
 content in `body`: `<VirtualHost *:443>` has the name `<virtualhost` and the values `["*:443"]`.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -8,8 +8,6 @@ The services are integrations, and are known from the journal, so that no client
 reads them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any

@@ -5,8 +5,6 @@ file, such as nginx.conf (`MarkedBlock`). The functions here only transform text
 `io/shell_files.py` writes the changes. The integration's name is part of the markers.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ hsmctl did not write; it is never replaced or deleted.
 Except for Oracle, the integration's folder has the files `pin` and `environment`, and the script `run`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 

@@ -3,8 +3,6 @@
 `integration check` prints findings, and `required` turns them into the preconditions of a plan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@
 cluster filled in. The steps follow the CloudHSM user guide (page ksp-library) and Vault's documentation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 

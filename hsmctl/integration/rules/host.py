@@ -4,8 +4,6 @@ The modules in `io/` fill in the files, software and service state; the `integra
 `LAYOUTS` says where the packages of Debian and Red Hat install NGINX, Apache, HAProxy and Tomcat.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Judges what was read from an integration's host: files, permissions, processes and limits."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Builds the commands that test a server's configuration and restart its service on a client host."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass

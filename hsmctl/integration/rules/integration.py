@@ -4,8 +4,6 @@ Its settings, the record, are stored as JSON on that host, so that every operato
 files are derived from the record. A service that uses a lab cluster gets its own SoftHSM copy of the keys.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ They connect through AWS's JCE provider or through SunPKCS11, as `Integration.li
 CloudHSM user guide, page third-offload-linux-jsse.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import PurePosixPath
 

@@ -1,7 +1,5 @@
 """Judges the cluster, keys and certificates of an integration."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta

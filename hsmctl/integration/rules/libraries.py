@@ -3,8 +3,6 @@
 The requirements follow the CloudHSM user guide, pages openssl-library and openssl-provider-library.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

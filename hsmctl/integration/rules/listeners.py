@@ -5,8 +5,6 @@ one. This module also has the helpers for addresses and ports, and the parsers f
 and Apache are in `nginx_sites.py` and `apache_sites.py`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import posixpath
 import re

@@ -4,8 +4,6 @@ What hsmctl wrote follows from the record, so any other line is an edit. Message
 word, because the rest can be a secret.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@
 is that of the NGINX modules ngx_http_core, ngx_stream_core and ngx_mail_core.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator, Sequence

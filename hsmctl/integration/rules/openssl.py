@@ -5,8 +5,6 @@ or a reference file: PEM that only points to the key on the HSM. `files.py` adds
 `integration apply` writes on the host.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator, Mapping
 from textwrap import wrap

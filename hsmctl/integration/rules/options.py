@@ -4,8 +4,6 @@ The values end up in the server's configuration files, so each must match a stri
 special characters. `commands/options.py` builds the `IntegrationOptions`, and `plans.py` has them checked here.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

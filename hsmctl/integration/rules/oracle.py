@@ -6,8 +6,6 @@ itself creates the master key, when the administrator runs the SQL from `next_st
 CloudHSM user guide, page oracle-tde.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from datetime import datetime

@@ -8,8 +8,6 @@ For example, a new site on 10.0.0.5:443 takes that address away from an existing
 preconditions of `integration apply` and results of `integration check`.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator, Sequence

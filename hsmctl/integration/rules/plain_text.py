@@ -4,8 +4,6 @@
 systemd, OpenSSL or Java read. Each value is either escaped so that it is read as literal text, or refused.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -3,8 +3,6 @@
 Each step carries the whole `IntegrationChange` as strings, so that another process can resume the operation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum

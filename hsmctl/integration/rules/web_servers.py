@@ -4,8 +4,6 @@
 the host. The set-up follows the CloudHSM user guide, page third-offload-linux-openssl.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from textwrap import indent
 

@@ -5,8 +5,6 @@ the admin and the admin's key. This file supplies the password and the MFA signa
 the same session.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace

@@ -4,8 +4,6 @@ The key's *place* is either the path of a PEM file or the `pkcs11:` URI of a key
 a `SigningKey`, which has the public key and the functions that sign.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -3,8 +3,6 @@
 PKCS#11 cannot change the attributes of a cluster's keys, so cloudhsm-cli does that.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ A change is complete when cloudhsm-cli reports the new value without differences
 its approvers sign a bundle first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 A key that is named by its key-reference, and has no label that identifies it, is deleted with cloudhsm-cli.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

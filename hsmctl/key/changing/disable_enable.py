@@ -3,8 +3,6 @@
 Disabling a key sets its *uses* (sign, decrypt and so on) to false and records them in the journal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial

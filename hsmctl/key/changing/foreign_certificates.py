@@ -3,8 +3,6 @@
 On CloudHSM a certificate has no owner, and every crypto user can change or delete it. The owner of its key stands in.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from hsmctl.base.errors import Conflict

@@ -1,7 +1,5 @@
 """Stops a rotation if an unrelated key has taken the label that it gives its new key."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import override

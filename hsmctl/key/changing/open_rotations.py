@@ -1,7 +1,5 @@
 """Explains a label that finds two keys, because a rotation with --rename-old has stopped between its renamings."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from hsmctl.base.command import Command

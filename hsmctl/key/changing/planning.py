@@ -6,8 +6,6 @@ is changed only if all match.
 In every plan, `choose` picks the keys to change from a listing, and `seconds` is the time limit for reading them.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

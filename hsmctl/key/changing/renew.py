@@ -4,8 +4,6 @@ The old certificate is saved, the new one is stored, and only then is the old on
 at every moment, and what the token holds tells a repeated command what is left to do.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

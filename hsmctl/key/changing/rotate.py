@@ -12,8 +12,6 @@ on a cluster shows only one HSM. `LabelChecks` asks cloudhsm-cli for keys that o
 a *claim* in a step's inputs makes the step fail if an unrelated key has taken the label in the meantime.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections import Counter

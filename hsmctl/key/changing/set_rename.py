@@ -1,7 +1,5 @@
 """Plans `key set` and `key rename`."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

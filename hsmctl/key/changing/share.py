@@ -4,8 +4,6 @@ PKCS#11 has no sharing, so every step logs in to cloudhsm-cli as the key's owner
 user. A step collects quorum approvals if the key needs them, and then confirms the change in the key's report.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, ClassVar, override

@@ -5,8 +5,6 @@ checks the result with cloudhsm-cli. The admin's session only names the key refe
 attributes of a key an admin can read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import override

@@ -4,8 +4,6 @@ A command is decorated with `with_access_options`, calls `check_access` before i
 afterwards. `sharing_lines` prints the result.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 

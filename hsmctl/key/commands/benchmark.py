@@ -4,8 +4,6 @@
 to a `BenchRow`, and defines the table and the JSON document.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ They create and store X.509 objects for private keys that never leave their clus
 `KeyImportExport` do the work; this file has the options, the notes for the operator and the output.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 import secrets

@@ -1,7 +1,5 @@
 """The command `key copy`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

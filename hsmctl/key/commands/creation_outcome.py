@@ -4,8 +4,6 @@ The services record the progress of a creation in the object that `follow_creati
 its `outcome` sentence to `session.out.risk`, which is printed with the error.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import Concatenate

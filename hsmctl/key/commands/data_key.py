@@ -4,8 +4,6 @@
 writes the encrypted key to --out, and the plain key only to the destination that --plaintext names.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

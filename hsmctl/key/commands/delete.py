@@ -1,7 +1,5 @@
 """The command `key delete`."""
 
-from __future__ import annotations
-
 import click
 
 from hsmctl.cli.change import (

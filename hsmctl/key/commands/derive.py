@@ -1,7 +1,5 @@
 """The command `key derive`: computes a shared secret with ECDH, or derives a secret from a key with HKDF."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The commands `key disable` and `key enable`."""
 
-from __future__ import annotations
-
 from hsmctl.cli.change import (
     ChangeOptions,
     changes,

@@ -4,8 +4,6 @@ This file collects the options in a `CipherOptions`, streams the input through `
 file. Other key commands reuse its options for OAEP and AES-GCM.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterable
 from dataclasses import replace

@@ -4,8 +4,6 @@
 that is to be signed, encrypted or decrypted, in chunks of `PIECE` bytes (1 MiB).
 """
 
-from __future__ import annotations
-
 import io
 import os
 import select

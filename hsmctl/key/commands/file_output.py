@@ -5,8 +5,6 @@ describes a file of encrypted data, decrypted data or a derived secret. No file 
 are readable only by their owner.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@ This file turns the options into a `KeySpec`, lets `NewKeys` create the key, and
 import`, `key unwrap` and `key derive` reuse its option parsers, its exit code and its lines of output.
 """
 
-from __future__ import annotations
-
 import secrets
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@
 material. `key unwrap` and `key cert import` reuse the import options and the output from here.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import re

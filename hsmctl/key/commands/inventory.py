@@ -4,8 +4,6 @@
 output always states its *scope*, that is, whose keys it covers.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ This file collects the options in a `CertificateOrder`, lets `CertificateIssuer`
 the certificate or its chain to a file or to standard output.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 A module is imported only when one of its commands is needed, which keeps start-up fast.
 """
 
-from __future__ import annotations
-
 from hsmctl.cli.verb import Noun
 
 _VERBS_BY_MODULE = {

@@ -5,8 +5,6 @@ A filter has plain text terms, which are matched against a key's columns, and co
 a term needs them. A key for which a needed value is unknown is left out with a warning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase

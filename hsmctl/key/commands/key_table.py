@@ -4,8 +4,6 @@ The key commands that show keys share `KeyRow` and `key_table`. `KeySharing` add
 cloudhsm-cli reports. The columns that --filter searches are defined here too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache

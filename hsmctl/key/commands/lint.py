@@ -4,8 +4,6 @@
 `KeyLint`, and that document to text or to a monitoring result.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence

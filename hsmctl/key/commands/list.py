@@ -5,8 +5,6 @@ commands therefore also say what a list may lack: its *scope* tells whose keys w
 are not on every HSM.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace

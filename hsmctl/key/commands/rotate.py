@@ -1,7 +1,5 @@
 """The command `key rotate`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import click

@@ -3,8 +3,6 @@
 The service that makes the plan finds the token's objects, and calls the selection's `pick` on them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial

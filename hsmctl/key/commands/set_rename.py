@@ -1,7 +1,5 @@
 """The commands `key set` and `key rename`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial

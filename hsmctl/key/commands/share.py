@@ -1,7 +1,5 @@
 """The commands `key share` and `key unshare`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 

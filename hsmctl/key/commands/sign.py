@@ -4,8 +4,6 @@ This file collects the options in a `SignatureOptions`, streams the input to `Ke
 result. With --bundle, `ApprovedSignatures` signs instead.
 """
 
-from __future__ import annotations
-
 import base64
 import functools
 from collections.abc import Callable, Iterator

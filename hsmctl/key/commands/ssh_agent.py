@@ -4,8 +4,6 @@ This file runs the agent's main loop. It joins the Unix socket (`AgentSocket`) t
 the operator's command with SSH_AUTH_SOCK set, and passes termination signals on to that command.
 """
 
-from __future__ import annotations
-
 import math
 import shutil
 import signal

@@ -3,8 +3,6 @@
 `token doctor` tries mechanisms with temporary session keys, because a token may list a mechanism that does not work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass

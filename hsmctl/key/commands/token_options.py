@@ -12,8 +12,6 @@ host. `--cluster` or `--on` selects it by the cluster's name or id.
 `hsms_are_tokens`.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress

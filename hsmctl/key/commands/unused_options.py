@@ -1,7 +1,5 @@
 """Warns of options that were typed, but have no effect on what the command then does."""
 
-from __future__ import annotations
-
 import click
 
 from hsmctl.cli.session import Session

@@ -4,8 +4,6 @@
 *partner*, the holder of the RSA public key given with --to, can unwrap the result.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import Callable

@@ -11,8 +11,6 @@ Three things are never done: copying a key from an HSM to software or to a lab; 
 the context does not set, or to a cluster that it does not name; copying a key that only a trusted key may wrap.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence

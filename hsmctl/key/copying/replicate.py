@@ -8,8 +8,6 @@ One session is logged in to both clusters: as the crypto user for its own keys, 
 keys of others. Every step skips what the clone already has, so it can be repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Creates a copy on its target, and makes sure that it is as restricted as the original."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hsmctl.base.command import waive

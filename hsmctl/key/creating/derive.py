@@ -4,8 +4,6 @@ The result is returned as bytes or, for HKDF, stored as a new key. `token_opener
 replica that answers and never repeats it, so each request uses only the named key, once.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 

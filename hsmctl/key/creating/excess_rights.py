@@ -5,8 +5,6 @@ template: NSS permits all uses of an unwrapped RSA key, and openCryptoki makes e
 sensitive.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 

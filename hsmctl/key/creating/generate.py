@@ -4,8 +4,6 @@ A real cluster is usually a single replica, because PKCS#11 shows it as one toke
 whether every HSM has the key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Finds the key that a command with --if-missing would create, and refuses one that differs from the request."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import secrets

@@ -9,8 +9,6 @@ Tokens do not always apply a template, so `remove_excess_rights` clears any perm
 denies. If that fails, it deletes the key and raises Conflict.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

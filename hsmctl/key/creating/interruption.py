@@ -4,8 +4,6 @@ A command runs inside `follow_creation`, and the service wraps its requests to t
 Both reach the same `Creation` through a context variable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar

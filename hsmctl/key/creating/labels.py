@@ -7,8 +7,6 @@ A plan includes the result of `preconditions`; commands without a plan call `che
 new labels, and `holders` what a search for those labels has found on `replica`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

@@ -5,8 +5,6 @@ cloudhsm-cli as each of them whose password is stored; the others only cause a w
 shared, or a shared key is created, rotated or renamed. No key is used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import partial
 from typing import NamedTuple

@@ -6,8 +6,6 @@ here. `share` runs last and confirms the result.
 `replica` names the cluster's PKCS#11 token and its crypto user, who will own the key; `token` is that token, opened.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 

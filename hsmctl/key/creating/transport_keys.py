@@ -6,8 +6,6 @@ name with a file lock. Unclaimed keys were left by a killed process, and are del
 import on their token. The lock of another machine cannot be seen, so its keys are deleted only when they are old.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace

@@ -5,8 +5,6 @@ part of a longer key, and no token reports an error. `KeyWrapping` calls `check_
 the size and check value that the operator can compare with the original.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, replace
 

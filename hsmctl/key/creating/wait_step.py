@@ -6,8 +6,6 @@ CloudHSM's library shows a whole cluster as one token, so a listing does not tel
 cluster, cloudhsm-cli is asked for the keys' coverage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar, override

@@ -5,8 +5,6 @@ token temporarily. The public methods take `replicas`, the HSMs or tokens to try
 and `by` the wrapping or unwrapping key.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from collections.abc import Sequence

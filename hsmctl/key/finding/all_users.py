@@ -5,8 +5,6 @@ takes that listing and merges in the *reports* of cloudhsm-cli, which add each k
 users. The result is an `AllKeys`, whose `scope` says whose keys were seen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -4,8 +4,6 @@ No command that is suggested here acts on a key. `selected` are the objects of t
 certificates of the token.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence

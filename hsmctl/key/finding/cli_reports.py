@@ -7,8 +7,6 @@ If that is ambiguous, the key's *fingerprint* (`Material`) decides: its CKA_CHEC
 values.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager

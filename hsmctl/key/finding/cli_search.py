@@ -4,8 +4,6 @@
 filter of `key list` in cloudhsm-cli, and converts the resulting *reports* to `Key` objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 

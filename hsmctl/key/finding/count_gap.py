@@ -4,8 +4,6 @@ The PKCS#11 library lists the keys of only one HSM. If AWS has counted fewer key
 gap*), that HSM may be one of them. The counts are read in the background during the listing and need no HSM login.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hsmctl.base.command import Command

@@ -4,8 +4,6 @@ PKCS#11 does not know key references. When a key command is given one, this serv
 class, id and label, and returns a `KeyName` whose URI finds exactly that key through PKCS#11.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial

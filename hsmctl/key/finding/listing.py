@@ -1,7 +1,5 @@
 """Lists and searches the keys that one crypto user sees on a cluster or token."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Chooses the step that leaves Java one CA of a name, and that breaks no stored chain."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from functools import cache

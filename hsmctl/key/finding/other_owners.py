@@ -5,8 +5,6 @@ improve their messages, for example to suggest --crypto-user. No key is used, no
 ignore a failure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple

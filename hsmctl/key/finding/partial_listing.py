@@ -4,8 +4,6 @@ A listing reports each batch of keys to the `Activity`, the progress record of t
 this to fill its table early, and `key list` to show a partial list after a timeout.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.progress import Activity
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.rules.listing.hsm_listings import as_key

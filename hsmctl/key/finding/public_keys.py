@@ -7,8 +7,6 @@ identifies that object; otherwise the private key signs random data, and the can
 All public keys here are DER, and empty bytes mean unknown.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import Iterable, Iterator, Sequence

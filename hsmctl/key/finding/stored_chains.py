@@ -4,8 +4,6 @@ An issuer is stored once, however many keys need it, so its label says nothing a
 signatures decide.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime

@@ -4,8 +4,6 @@ A PKCS#11 listing shows the keys of only one HSM, so it misses a key that this H
 the stored findings to mention such keys. Commands that assign a label use them to refuse one that such a key still has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from hsmctl.base.command import Blank, Command

@@ -5,8 +5,6 @@ answers a message, and calls `AgentSocket.serve` in a loop. One thread serves al
 client cannot hold up the others.
 """
 
-from __future__ import annotations
-
 import os
 import selectors
 import socket

@@ -4,8 +4,6 @@
 `name_text` formats a name for output, with OpenSSL's prefixes.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable

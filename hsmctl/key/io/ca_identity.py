@@ -4,8 +4,6 @@ Every certificate that the CA has issued refers to it by the first two. Tools co
 different ways, so it cannot be derived from the key again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 

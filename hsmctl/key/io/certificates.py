@@ -5,8 +5,6 @@ key. The private key is never seen here. An *anchor* is the PEM certificate or c
 certificate.
 """
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 
 from cryptography import x509

@@ -4,8 +4,6 @@ Issuers are found by verifying signatures, so the order of the input does not ma
 CA's chain, imports to pick a certificate's issuers from a file, and the integration checks for a server's chain.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 A *claim* is a lock on a file. The kernel releases it when its process ends, so a crashed process claims nothing.
 """
 
-from __future__ import annotations
-
 import fcntl
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

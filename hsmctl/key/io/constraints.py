@@ -4,8 +4,6 @@ The verifier of `cryptography` cannot do this: it needs a signed certificate and
 of the Web PKI. Where verifiers differ, OpenSSL's reading is taken.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 

@@ -7,8 +7,6 @@ them need the override; each command decides which do not concern it.
 builds its chains: those on a token, or those that a server sends and its root.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime

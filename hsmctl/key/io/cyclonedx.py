@@ -4,8 +4,6 @@ The document holds no secrets: only names, types, sizes and permitted uses. It i
 optional extra, so this module is imported only when it is needed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 

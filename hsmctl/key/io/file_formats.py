@@ -5,8 +5,6 @@
 nothing is lost or misread. Known formats that hsmctl cannot read are refused with advice on converting them.
 """
 
-from __future__ import annotations
-
 import re
 import warnings
 from collections import Counter

@@ -3,8 +3,6 @@
 Everything is checked before the CA's key is used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from functools import partial

@@ -4,8 +4,6 @@
 `jwk_with_metadata` converts a public key for `key export`.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -4,8 +4,6 @@
 guessed: raw bytes are read as a key only if `kind` names its type.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

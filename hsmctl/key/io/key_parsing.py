@@ -5,8 +5,6 @@ token refuses plain values (`wrapped_form`). The numbers in `class` are PKCS#11'
 and 4 secret key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from cryptography import x509

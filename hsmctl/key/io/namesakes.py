@@ -4,8 +4,6 @@ SunPKCS11 searches the token for an issuer by its name alone, and takes the firs
 are *namesakes* if their keys or their issuers differ: with the wrong one, a chain does not verify or leads elsewhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Turns the policies and addresses of a `CertificateOrder` into X.509 extensions, and extensions back into options."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

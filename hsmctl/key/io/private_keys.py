@@ -5,8 +5,6 @@ file where that is possible. Keys that are restricted to RSA-PSS are refused, be
 drop that restriction.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import warnings

@@ -4,8 +4,6 @@ Imports and exports need the conversions. The services also use this file to ver
 with RSA, neither of which needs the token.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm

@@ -5,8 +5,6 @@ permits. `issuing.py` uses this file to warn about each extension that was left 
 options that keep it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ A text file can also be the key itself, like a password. A wrong guess would imp
 file that can be read in two ways is refused until the operator gives --encoding.
 """
 
-from __future__ import annotations
-
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE, BOM_UTF32_BE
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@
 certificates of the token, DER; if one of them makes the key a CA, the result continues it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import NamedTuple

@@ -5,8 +5,6 @@ tokens already contain that digest, so it is not hashed again; RSA uses PKCS#1 v
 accepts only RSA-2048 keys. `place` is the path of the file.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable

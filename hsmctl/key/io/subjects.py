@@ -4,8 +4,6 @@ Operators copy names from OpenSSL, keytool and Windows, which differ in separato
 file rewrites all those forms as strict RFC 4514, and lets `cryptography` parse that.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

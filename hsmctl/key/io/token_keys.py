@@ -4,8 +4,6 @@ The certificate builders of `cryptography` accept any subclass of its key classe
 value: they pass the data to `sign`, a function that has the token sign, and verify each signature with the public key.
 """
 
-from __future__ import annotations
-
 from typing import Any, NoReturn
 
 from cryptography.hazmat.primitives import hashes

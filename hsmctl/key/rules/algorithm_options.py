@@ -5,8 +5,6 @@ mechanism. An option that would have no effect on the algorithm is refused rathe
 means that the option was not given.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 

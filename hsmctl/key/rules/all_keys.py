@@ -5,8 +5,6 @@ password is not stored cannot be listed, so the result has a *scope* that says w
 `Doubt`: the reason why needed keys are missing, and the fix.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hsmctl.base.settings.hints import ClusterSection, set_token_cluster

@@ -3,8 +3,6 @@
 `lint.py` runs each `RuleCheck` on every key; the rules' texts are in `lint_rules.py`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What PKCS#11 and CloudHSM do not allow to be changed, so that a plan is refused before its first step."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace

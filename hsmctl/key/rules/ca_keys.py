@@ -1,7 +1,5 @@
 """Says what a CA key is, for every rule about such keys."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -8,8 +8,6 @@ a key is to turn them off. The journal then records the previous uses, and also 
 hold the same key. When a key is renamed, the journal records both names, so that its earlier records are still found.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence

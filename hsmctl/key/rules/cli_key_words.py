@@ -7,8 +7,6 @@ The syntax follows the user guide: cloudhsm_cli-key-generate, cloudhsm_cli-key-u
 their subpages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hsmctl.agent.curves import EC_CURVES

@@ -6,8 +6,6 @@ Copy and original are compared by their fingerprints (`material`), or by their *
 on the same random challenge.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

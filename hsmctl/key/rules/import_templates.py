@@ -6,8 +6,6 @@ A *use* is an attribute that permits an operation, such as sign or unwrap. Every
 result does not depend on a token's defaults.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ The command turns its options into a `CertificateOrder`, which rejects contradic
 `CertificateIssuer` returns an `IssuedCertificate`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum

@@ -5,8 +5,6 @@ The use quorum guards operations such as signing; the manage quorum guards shari
 can be set only when a key is generated or unwrapped, and only by cloudhsm-cli (user guide, key-quorum-auth-chsm-cli).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

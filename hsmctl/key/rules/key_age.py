@@ -5,8 +5,6 @@ shows that hsmctl created the key, and gives only a minimum age if the key was i
 key that a cluster generated is also no older than that cluster.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

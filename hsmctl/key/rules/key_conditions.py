@@ -5,8 +5,6 @@ True, False, or None for unknown. A key for which it is unknown is not selected,
 `shared` and `quorum` need the key's *report* from cloudhsm-cli.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ A *backing key* is the key material of a KMS key in a CloudHSM key store; `KeyCh
 of a key that was imported into KMS may be deleted, but the plan warns that the KMS key can then not be renewed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from hsmctl.base.command import Blank, Command

@@ -3,8 +3,6 @@
 A *missing key* exists on only some HSMs, so a PKCS#11 listing may not show it, but its label must not be reused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 
 from hsmctl.base.command import Command, OptionAdvice

@@ -1,7 +1,5 @@
 """Says which parts of a key a plan leaves as they are, and how to include them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from hsmctl.base.text_format import list_names

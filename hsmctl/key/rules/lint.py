@@ -4,8 +4,6 @@ A key is *unjudged* if data for a rule is missing. A *gap* means that some keys 
 unjudged keys or a gap never counts as passed. Nor does one that had no key to examine while others were unseen.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ The checks are in `attribute_checks`, `key_age` and `sharing`. For each key they
 `lint` combines a `Broken` with its rule and key into a `Violation`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A waiver can also accept keys that could not be checked. Accepted findings move 
 have expired or match nothing cause a warning.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace

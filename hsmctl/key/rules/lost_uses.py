@@ -3,8 +3,6 @@
 Plans show them as warnings, and `key lint` shows them beside its suggested fixes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from hsmctl.base.text_format import list_names

@@ -1,7 +1,5 @@
 """Says what a new key can do."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from hsmctl.token.rules.key import ObjectClass

@@ -4,8 +4,6 @@ Java finds a key's certificate by the key's id, and takes its label as the alias
 certificate gets the label and id of the old one, which is then deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -4,8 +4,6 @@ A key has the same key reference on a cluster and its clones, and a key that the
 user guide on key replicate and user replicate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 

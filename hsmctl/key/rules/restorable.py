@@ -4,8 +4,6 @@ Only a backup that is newer than a key contains it. CloudHSM stores no creation 
 compared with each key's *origin*: the time at which hsmctl created, imported or first saw it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 

@@ -6,8 +6,6 @@ key. Copies and rotations use `restrictions_of` to pass an original's restrictio
 that is impossible.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from hsmctl.change.rules.precondition import Precondition

@@ -5,8 +5,6 @@ before the old key is disabled, `still_same_users` confirms that all of its user
 are the stored form of what those later checks need.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 

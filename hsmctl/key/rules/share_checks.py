@@ -3,8 +3,6 @@
 See the user guide, cloudhsm_cli-key-share and key-quorum-auth-chsm-cli.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 

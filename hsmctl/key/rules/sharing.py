@@ -1,7 +1,5 @@
 """Matches cloudhsm-cli's key reports to PKCS#11 keys, and checks sharing and quorums for the lint rule KY-09."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace

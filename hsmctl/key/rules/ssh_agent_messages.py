@@ -4,8 +4,6 @@
 here lack their length prefix, which the socket code reads and writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

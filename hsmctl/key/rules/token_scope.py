@@ -4,8 +4,6 @@ A PKCS#11 listing shows only what one crypto user sees; cloudhsm-cli may add the
 `KeyScope` names the users who were and were not listed, so that commands can say what their output lacks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedReason, UnlistedUser

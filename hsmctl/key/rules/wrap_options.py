@@ -4,8 +4,6 @@
 that does not apply to the algorithm is refused.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hsmctl.base.errors import UsageError

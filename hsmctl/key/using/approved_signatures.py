@@ -5,8 +5,6 @@ approval request is written to a *bundle* file, which the key's approvers sign. 
 public key, if that is visible, before it is returned.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command

@@ -4,8 +4,6 @@ Only temporary session keys are used, so no stored key is touched. Each opened t
 results of all processes are combined into one `Speed`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack

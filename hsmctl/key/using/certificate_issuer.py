@@ -4,8 +4,6 @@ The command passes a certificate signing request (CSR) and a `CertificateOrder` 
 finds the CA's key and certificate, has the token sign, and records the new certificate in the journal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hsmctl.connection import Service

@@ -5,8 +5,6 @@ The public methods take `replicas`, the HSMs or tokens to try in turn, and `seco
 In searches, PKCS#11's class 1 is a certificate and class 3 a private key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

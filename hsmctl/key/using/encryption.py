@@ -4,8 +4,6 @@ AES-CBC and AES-CTR are streamed and take data of any size. AES-GCM and RSA need
 size is limited. The public methods take `replicas`, the HSMs or tokens to try in turn; `parts` is the input in chunks.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ The name of a private key gives its public key; secret keys are refused. The pub
 tokens to try in turn, and also return the first named object, for the command's output.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ which may limit it. `Signing` holds the algorithm, hash and mechanism for one ke
 key is used only when the operator names it in a request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain

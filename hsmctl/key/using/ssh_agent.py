@@ -4,8 +4,6 @@ The signer keeps one login open for the agent's lifetime, logs in again after a 
 signature with the public key that it offers.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager

@@ -7,8 +7,6 @@ A result's `unknown` has a sentence for each thing that could not be read. These
 exit code PARTIAL (6), unless a key has a problem, which gives NO (1).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import click

@@ -1,7 +1,5 @@
 """The commands that change KMS keys: `kms key create`, `import`, `enable`, `disable`, `delete` and `undelete`."""
 
-from __future__ import annotations
-
 import functools
 import json
 from collections.abc import Callable

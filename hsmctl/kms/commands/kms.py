@@ -1,7 +1,5 @@
 """The command group `kms`, with its subgroups `store` and `key` and the command `kms choose`."""
 
-from __future__ import annotations
-
 from hsmctl.cli.manual import show_page
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb

@@ -3,8 +3,6 @@
 A command declares an override with `waiver`, and runs its plan with `run_waived`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 import click

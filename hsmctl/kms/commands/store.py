@@ -4,8 +4,6 @@
 printed as text or JSON, and chooses the exit code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum

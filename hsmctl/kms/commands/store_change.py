@@ -1,7 +1,5 @@
 """The commands that change a KMS key store: `kms store create`, `connect`, `disconnect`, `repair` and `delete`."""
 
-from __future__ import annotations
-
 import click
 
 from hsmctl.base.errors import UsageError

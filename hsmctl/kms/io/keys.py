@@ -5,8 +5,6 @@ refuses, and Unreachable if no response arrives. Changes go through `client_for_
 change without a response may still have happened.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

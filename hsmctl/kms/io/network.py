@@ -4,8 +4,6 @@ KMS can connect a key store only to a cluster with private subnets and a suitabl
 fetches these facts here, and `rules/preflight.py` judges them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from hsmctl.aws.cluster import Cluster

@@ -4,8 +4,6 @@ The steps of the plans in `kms/stores.py` call these methods. `aws_errors` conve
 `client_for_changes` never retries, because a change without a response may still have happened.
 """
 
-from __future__ import annotations
-
 from hsmctl.aws.errors import aws_errors
 from hsmctl.base.secret import Secret
 from hsmctl.connection import Service

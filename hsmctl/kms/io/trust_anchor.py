@@ -4,8 +4,6 @@ The customer CA is the one that signed the cluster's certificate at initializati
 create` use this module to reject a wrong file before KMS sees it.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from cryptography.hazmat.primitives.serialization import Encoding

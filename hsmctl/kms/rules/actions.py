@@ -1,7 +1,5 @@
 """Names the kinds of steps in the plans of the `kms` commands."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

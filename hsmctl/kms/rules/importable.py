@@ -4,8 +4,6 @@
 `--for`, such as `sign`. The rules follow CreateKey and ImportKeyMaterial in the KMS API reference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 

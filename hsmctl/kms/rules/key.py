@@ -4,8 +4,6 @@
 two kinds of KMS key: those in a CloudHSM key store, and those with imported material.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

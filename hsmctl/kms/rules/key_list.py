@@ -4,8 +4,6 @@
 backing keys, failed key stores, and imported material that expires.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

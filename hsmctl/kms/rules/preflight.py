@@ -6,8 +6,6 @@ store show` print them, and plans include them. The requirements are from the KM
 and fix-keystore.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 

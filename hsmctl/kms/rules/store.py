@@ -4,8 +4,6 @@ The `kms store` commands and their plans use this module to choose a key store, 
 validate names and passwords.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

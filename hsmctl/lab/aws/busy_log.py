@@ -8,8 +8,6 @@ session. An entry's `kind` is its index among these three, its `number` is its i
 `position` is its index in the merged log.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence

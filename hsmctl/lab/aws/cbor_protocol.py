@@ -5,8 +5,6 @@ RPC v2 CBOR protocol"). The lab's HTTP endpoint translates it before routing and
 emulated service that speaks JSON 1.1 speaks this protocol too.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64encode

@@ -5,8 +5,6 @@ run one at a time. There are no timers: state changes that have become due are a
 file is written before the answer is sent.
 """
 
-from __future__ import annotations
-
 import copy
 import threading
 from collections.abc import Callable, Mapping

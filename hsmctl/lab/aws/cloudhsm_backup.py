@@ -5,8 +5,6 @@ dispatches to it. A backup is a record plus its "contents", a folder with the us
 other regions share that folder, which is deleted with the last copy.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable, Mapping

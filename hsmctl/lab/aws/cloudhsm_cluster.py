@@ -6,8 +6,6 @@ that larger fleets can be emulated. A cluster that is created from a backup beco
 HSM restores the users and keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from hsmctl.aws.cluster import BackupState, ClusterState, check_may_initialize

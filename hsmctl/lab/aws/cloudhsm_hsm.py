@@ -5,8 +5,6 @@ is a record in the service's state plus a process that listens on the HSM's addr
 a restart can finish starting or removing the process.
 """
 
-from __future__ import annotations
-
 from hsmctl.aws.cluster import ClusterState, HsmState, check_may_create_hsm
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.aws.cloudhsm_backup import take_backup

@@ -4,8 +4,6 @@ An operation is a function in one of the `cloudhsm_*.py` files. `cloudhsm.py` ca
 gives access to the stored records and the HSM processes, and with the request's members (its JSON fields).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

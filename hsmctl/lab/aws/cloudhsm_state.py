@@ -4,8 +4,6 @@ The API's operations change these records in place. `State.save` writes them to 
 changed something, so a killed lab continues from its last answer. Times are seconds since the epoch.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Mapping

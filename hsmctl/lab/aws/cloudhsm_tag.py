@@ -1,7 +1,5 @@
 """TagResource, UntagResource and ListTags of the CloudHSM API in the lab."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from hsmctl.lab.aws.cloudhsm_request import ServiceContext, paginate

@@ -5,8 +5,6 @@ delay has passed since it began, so time also counts while the lab is stopped. E
 becomes ACTIVE only when that process runs.
 """
 
-from __future__ import annotations
-
 from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.lab.aws.cloudhsm_backup import KEPT_DELETED, backup_to_restore, working_ids
 from hsmctl.lab.aws.cloudhsm_request import ServiceContext

@@ -8,8 +8,6 @@ service role. Secrets are not recorded.
 Formats follow the CloudTrail API (LookupEvents) and the user guide (record contents).
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@ The library moto emulates both CloudWatch services for the lab, but knows nothin
 "mirror" before each request, which writes the latest data straight into moto's backend.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta

@@ -6,8 +6,6 @@ verify-hsm-identity). `moment` is always the lab's current time. This module imp
 callers import it only when they need it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta

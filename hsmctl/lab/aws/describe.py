@@ -6,8 +6,6 @@ by id, by filters with wildcards, or by the id of the object they belong to; `ne
 functions. Page sizes are ignored, so an answer always has all rows.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ peerings and network ACLs that users create in moto refer to the lab's objects. 
 before each EC2 request, which also removes the copies of objects that the lab has deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib import import_module

@@ -5,8 +5,6 @@ In that model a *shape* is the description of a type, and a *member* is a field 
 which names its shape.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

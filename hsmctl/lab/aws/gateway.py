@@ -5,8 +5,6 @@ below `/_hsmctl/` are "control calls", with which the lab's own commands talk to
 and the others need the control token.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 import logging

@@ -7,8 +7,6 @@ The lab also has built-in rules, which admit client hosts in other networks. The
 network document. A second file lists those that users have revoked.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Mapping

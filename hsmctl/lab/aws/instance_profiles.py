@@ -5,8 +5,6 @@ have them. So an association is stored in moto as a tag on the instance id, wher
 `network_operations.py` calls both public functions.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 from urllib.parse import urlencode

@@ -5,8 +5,6 @@ reported in AWS's own words. The model file is read directly, because importing 
 second.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

@@ -5,8 +5,6 @@ record and the request's members. The behaviour follows the KMS API reference (G
 ImportKeyMaterial, DeleteImportedKeyMaterial).
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from base64 import b64decode

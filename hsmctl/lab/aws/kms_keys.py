@@ -5,8 +5,6 @@ function of `OPERATIONS` with the KMS state, the key's record and the request's 
 are those of the KMS API, and lower-case ones are internal.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 import uuid

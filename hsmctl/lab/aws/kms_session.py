@@ -4,8 +4,6 @@ KMS connects and logs in as the crypto user `kmsuser` like any other client, so 
 `kms_stores.py` keeps one `ClusterSession` for each connected key store.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path

@@ -5,8 +5,6 @@ after each operation that changed something. In a record, capitalized names are 
 internal and never part of an answer. Times are seconds since the epoch.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

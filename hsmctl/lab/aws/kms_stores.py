@@ -6,8 +6,6 @@ lower-case ones are internal. The behaviour follows the KMS developer guide (cre
 fix-keystore, update-keystore).
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING

@@ -7,8 +7,6 @@ with AES-GCM under a key derived from that salt. No other KMS key and no HSM can
 key material. RSA, ECDSA and HMAC follow their standards.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 import secrets

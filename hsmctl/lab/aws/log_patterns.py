@@ -4,8 +4,6 @@ Only patterns for unstructured events are supported (user guide, filter pattern 
 are required, excluded (`-term`) or alternatives (`?term`).
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -6,8 +6,6 @@ stored events, merged under `logs-busy` with a million computed ones a day. An e
 and a page token is the range of positions that remain.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ fault of its metrics, is measured once a minute as on AWS: the lab's daemon call
 `cloudwatch.py` collects the measurements with `take_arrived`.
 """
 
-from __future__ import annotations
-
 import threading
 import zlib
 from collections.abc import Callable, Mapping, Sequence

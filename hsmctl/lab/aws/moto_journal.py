@@ -5,8 +5,6 @@ journal, with the random seed that it ran with. Replaying the requests with the 
 same ids. An incomplete last line, left by a killed lab, was never answered and is dropped.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from base64 import b64decode, b64encode

@@ -4,8 +4,6 @@ For a few operations moto's answer is wrong or too slow. The router calls the ha
 answers by itself, or adjusts the request to moto or moto's answer.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

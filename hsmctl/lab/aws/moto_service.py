@@ -5,8 +5,6 @@ Requests run one at a time. moto keeps its state in memory, so requests that cha
 and replayed after a restart.
 """
 
-from __future__ import annotations
-
 import io
 import logging
 import secrets

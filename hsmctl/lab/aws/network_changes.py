@@ -5,8 +5,6 @@ document, with the functions of `network_edits.py`. A change that was made durin
 that fault; otherwise the fault could not be injected a second time.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Mapping

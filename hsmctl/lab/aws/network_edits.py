@@ -4,8 +4,6 @@ Each edit takes the network document and a request's parameters, changes the doc
 of the answer. `network_changes.py` calls the edits, and replays them whenever the document is rebuilt.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Mapping
 from ipaddress import ip_network

@@ -10,8 +10,6 @@ document only security groups and subnets. They also show users' changes to a cl
 its subnets assign public addresses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial

@@ -5,8 +5,6 @@ from a small summary, `PastCounts`, and added to moto's answer, because moto wou
 values.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import zlib

@@ -5,8 +5,6 @@ The lab's HTTP endpoint parses a request into an `AwsRequest`, and a service ret
 known access key id is enough.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import uuid

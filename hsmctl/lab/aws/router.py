@@ -5,8 +5,6 @@ moto lacks or gets wrong. moto gets the rest. A hook before each request applies
 it records the result for CloudTrail.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ A router combines the lab's own CloudHSM service, its handlers for single operat
 everything else. moto is given the lab's network, metrics and audit logs before each request that needs them.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -4,8 +4,6 @@ The bucket is private, and encrypted with AWS's KMS key for S3. It lives in moto
 `create_state_bucket` before each S3 request.
 """
 
-from __future__ import annotations
-
 from hsmctl.lab.aws.cloudhsm_request import LabVpc
 
 BUCKET = "hsmctl-lab"

@@ -4,8 +4,6 @@ The library moto emulates the rest of STS. It does not know this key and takes s
 request itself.
 """
 
-from __future__ import annotations
-
 import uuid
 
 from hsmctl.lab.aws.protocol import AwsRequest, AwsResponse

@@ -5,8 +5,6 @@ cloudhsm_cli-reference). A SetupError, raised before the command runs, is printe
 as JSON. The exit codes and the choice of stream are UNCONFIRMED: not verified against the real tool.
 """
 
-from __future__ import annotations
-
 import json
 from typing import TextIO
 

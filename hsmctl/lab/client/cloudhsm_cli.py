@@ -6,8 +6,6 @@ with `interactive` a session that continues after a failed command. Each command
 the real tool's delays.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import resource

@@ -4,8 +4,6 @@ The result is a `ParsedCommand` for the command's handler. Error messages imitat
 tool.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import NamedTuple

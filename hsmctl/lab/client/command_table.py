@@ -5,8 +5,6 @@ handler. The names are those of the user guide (cloudhsm_cli-reference and its p
 options, or groups of options, that several commands share.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple

@@ -5,8 +5,6 @@ emulated configure tools write them, and the emulated CLI and library read from 
 component is configured, its host name is literally `%%HSM_IP_ADDRESS%%`. Unknown JSON members are kept.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ The file is JSON, with the members `logging` and `clusters`. Each entry of the l
 `cluster`. The latter holds the settings: `cluster_id` (optional), `servers` (the HSMs), `hsm_ca_file` and `options`.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ It uses TLS inside TLS, as the real client does, and carries the request frames 
 `hsm_connections.py` keeps one for each HSM of a cluster. The HSM's side is `lab/hsm/listener.py`.
 """
 
-from __future__ import annotations
-
 import logging
 import ssl
 import time

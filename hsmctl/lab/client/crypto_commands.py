@@ -4,8 +4,6 @@ The algorithm is the last word of the command, as in `crypto sign ecdsa`. See th
 cloudhsm_cli-key-wrap and -unwrap.
 """
 
-from __future__ import annotations
-
 import base64
 
 from hsmctl.lab.client import key_commands, key_generate_commands

@@ -5,8 +5,6 @@ own user, and writes an SSH configuration that reaches them. A host's folder has
 known_hosts, the emulated SDK and the home folder for logins.
 """
 
-from __future__ import annotations
-
 import getpass
 import logging
 import os

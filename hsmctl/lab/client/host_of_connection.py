@@ -5,8 +5,6 @@ not tell. Instead, /proc shows which process has the other end of the connection
 sshd of its host. Any other process of this machine counts as the first host.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

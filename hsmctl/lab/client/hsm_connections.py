@@ -6,8 +6,6 @@ users and policies). "Coverage" says whether all connected HSMs have an item. On
 learns the others from it (user guide, application integration).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -7,8 +7,6 @@ The key availability check lets a token key be created or used only when it is a
 its failure only after a long wait (user guide, manage-key-sync; 87 s reported in RadiumGu/pix-proxy-samples).
 """
 
-from __future__ import annotations
-
 import base64
 import random
 import re

@@ -4,8 +4,6 @@ A handler builds a `key generate` request for one HSM, which answers after the k
 is then set on each HSM in turn (user guide, cloudhsm_cli-key-generate and its pages).
 """
 
-from __future__ import annotations
-
 import base64
 import secrets
 from collections.abc import Iterable, Mapping

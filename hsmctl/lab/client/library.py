@@ -7,8 +7,6 @@ client host, and logs in on every HSM. It reveals neither which HSM answers nor 
 For the client `local`, hsmctl runs it as `python -m hsmctl.lab.client.library LIBRARY`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sys

@@ -5,8 +5,6 @@ was observed on real clusters. Only the list shows the result. See the user guid
 pages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -5,8 +5,6 @@ turned off before a prompt is written, so a program such as hsmctl can answer at
 printed.
 """
 
-from __future__ import annotations
-
 import sys
 import termios
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ file, the stand-in in `library.py` answers instead. For every other library, the
 machine's own PYTHON.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -4,8 +4,6 @@ A quorum token consists of one random value from each connected HSM; concatenate
 written to a file, to which the approvers add their signatures (user guide, cloudhsm_cli-qm-token and its pages).
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

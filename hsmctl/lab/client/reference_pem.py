@@ -5,8 +5,6 @@ servers insist on a key file, so they get one with the real public part, and wit
 private number. UNCONFIRMED: where AWS's own files hold the reference.
 """
 
-from __future__ import annotations
-
 from asn1crypto import core, keys, pem
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey

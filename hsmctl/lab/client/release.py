@@ -4,8 +4,6 @@ The handlers build the answer of the newest release, and `as_printed_by` removes
 release does not have yet. A release is a tuple of numbers, such as `(5, 16)`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 Release = tuple[int, ...]

@@ -6,8 +6,6 @@ quorum tokens (user guide, cloudhsm_cli-modes). Where AWS does not document the 
 `lab.json` selects one of several variants.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

@@ -5,8 +5,6 @@ PKCS#11 library is only a placeholder file; scripts in front of the host's Pytho
 load it, to `python.py`. An existing configuration is kept, because the operator may have changed it.
 """
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import sys

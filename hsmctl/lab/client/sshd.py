@@ -1,7 +1,5 @@
 """Configures OpenSSH's sshd for the lab's client hosts, and finds out whether this account can use it."""
 
-from __future__ import annotations
-
 import getpass
 import logging
 import os

@@ -4,8 +4,6 @@ A lab that imitates AWS's delays puts it in front of its client hosts. It starts
 standard streams and the host with latency and at a limited rate. FACTOR multiplies all delays.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

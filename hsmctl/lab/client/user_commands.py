@@ -7,8 +7,6 @@ to each connected HSM (user guide, cloudhsm_cli-user and its pages).
 to prove possession of a private key, and `tokens` are that file's entries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

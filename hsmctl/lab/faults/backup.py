@@ -7,8 +7,6 @@ AWS lists a damaged backup as READY. What restoring it does is not documented; h
 `effect.py`).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import BackupState, ClusterState

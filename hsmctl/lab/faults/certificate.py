@@ -4,8 +4,6 @@ The invalid ("false") certificate is stored beside the real one, which is not ch
 first use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta

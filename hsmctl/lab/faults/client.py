@@ -4,8 +4,6 @@ Each fault edits files of the host's emulated CloudHSM client. Clearing restores
 was reconfigured in the meantime.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace

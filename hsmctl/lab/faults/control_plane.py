@@ -6,8 +6,6 @@ active faults for each request. Errors have the codes that AWS uses in each prot
 their SigV4 signing name.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Mapping

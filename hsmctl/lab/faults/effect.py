@@ -5,8 +5,6 @@ effect at once. A key fault alters objects in one HSM's tokens and keeps the ori
 where an empty file stands for an object that does not exist.
 """
 
-from __future__ import annotations
-
 import math
 import zlib
 from dataclasses import dataclass, replace

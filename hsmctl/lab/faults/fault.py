@@ -4,8 +4,6 @@ The list says how the lab should be. Each kind belongs to a family, whose handle
 of the lab to match the list. So injecting, clearing and restarting all work the same way.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ the fault's family bring the lab in line with that list. It also clears ("heals"
 the active faults again after a restart.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable, Mapping

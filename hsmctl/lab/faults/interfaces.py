@@ -4,8 +4,6 @@ There, DescribeNetworkInterfaces refuses an unpaginated request unless it has a 
 `ManyInterfaces` wraps the lab's normal handler of that operation.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from urllib.parse import urlencode
 

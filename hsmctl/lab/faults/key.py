@@ -8,8 +8,6 @@ of the keys that a working HSM has. Under the fault `clone-source`, it gets the 
 `token_key` is the key with which SoftHSM encrypts the attributes in its object files.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ needs no undo. Each fault also names the finding that `hsmctl net explain` must 
 the way the client host is connected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ The one-time event `quorum-expired` is handled here too. Clearing restores the p
 changed in the meantime. `cryptography` is imported on first use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 

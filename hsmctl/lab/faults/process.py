@@ -4,8 +4,6 @@ These handlers do only what must happen when a fault is injected or cleared, suc
 effects are looked up where they matter (see `effect.py` and `control_plane.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ no event, and the successor's first metrics are late. Whether AWS shows the clus
 no quota left meanwhile is UNCONFIRMED, so each is a fault of its own.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ operations. `hsm-stuck` and `hsm-failed` need no change here; `effect.py` looks 
 `replacement.py` carries out `hsm-recovery` and `hsm-maintenance`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ They change only what EC2's DescribeSubnets reports, and what the emulated KMS f
 HSMs in the subnet keep working.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ An operator can repair the user with the usual commands. Clearing the fault rest
 was changed in the meantime.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, replace

@@ -4,8 +4,6 @@
 DescribeVpcEndpointServices, which lists the zones that have CloudHSM.
 """
 
-from __future__ import annotations
-
 import json
 
 from hsmctl.lab.aws.cloudhsm_request import invalid

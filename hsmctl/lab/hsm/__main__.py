@@ -5,8 +5,6 @@ leave on standard output. Clients connect separately, over TLS. When standard in
 the current PKCS#11 call.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import resource

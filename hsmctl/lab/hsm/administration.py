@@ -9,8 +9,6 @@ Three things are called a token. A *SoftHSM token* stores the keys of one crypto
 that other users approve by signing it. An *MFA token file* holds each HSM's login challenge with the user's signature.
 """
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Callable, Mapping

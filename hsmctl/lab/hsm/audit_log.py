@@ -6,8 +6,6 @@ follow the user guide (interpreting audit logs), so operations that use a key ar
 its own stream, which is named after the cluster and holds JSON.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import threading

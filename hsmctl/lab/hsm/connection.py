@@ -5,8 +5,6 @@ protocol of hsmctl's agent; this class adds the requests of the emulated cloudhs
 lock, so that SoftHSM is restarted only between them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ running HSM is asked to make the copy itself; the folder of a stopped one is rea
 copy.
 """
 
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import Callable

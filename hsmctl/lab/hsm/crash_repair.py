@@ -5,8 +5,6 @@ moved to a quarantine folder. A token's change counter is its file `generation`,
 each write.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable, Iterator
 from io import FileIO

@@ -5,8 +5,6 @@ long as it has a folder, so a restarted supervisor continues with the same HSMs.
 by `repair`, and not while a fault keeps it stopped.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 import threading

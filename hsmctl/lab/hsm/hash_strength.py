@@ -4,8 +4,6 @@ The emulated PKCS#11 library and cloudhsm-cli apply it when they sign, but only 
 `client-strict-hash` is active. The source is the user guide's page of known issues (ki-all).
 """
 
-from __future__ import annotations
-
 from hsmctl.lab.client.configuration_file import Installation
 from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.hsm.record import NodeRecord

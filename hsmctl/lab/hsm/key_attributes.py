@@ -5,8 +5,6 @@ is derived from the name of that file, which is the same on every HSM and is not
 follows the user guide (cloudhsm_cli-key-attributes). `cryptography` is imported on first use.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 

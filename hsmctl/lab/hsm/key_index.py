@@ -5,8 +5,6 @@ results are kept until a token's folder or SoftHSM's change counter changes, so 
 grow with keys × pages. Callers must hold the HSM's module lock (`Node.lock`).
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping
 from pathlib import Path

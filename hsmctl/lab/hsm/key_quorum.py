@@ -4,8 +4,6 @@ The two values are set when the key is created (user guide, key-quorum-auth-chsm
 they are encoded in CKA_START_DATE. `MANAGEMENT` and `USAGE` are cloudhsm-cli's names for the two key services.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 CKA_QUORUM = 0x110

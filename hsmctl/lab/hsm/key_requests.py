@@ -9,8 +9,6 @@ they hold `hsm.node.lock`, which keeps SoftHSM out, and call `force_rescan` afte
 again. Requests identify a key by its key reference; inside the HSM, its `name` is that of its object file.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from collections.abc import Iterator, Mapping

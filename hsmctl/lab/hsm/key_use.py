@@ -5,8 +5,6 @@ with `token_key` and used with `cryptography`, which only an emulated HSM can do
 Mechanisms that are not implemented here are refused (user guide: cloudhsm_cli-crypto, cloudhsm_cli-key-wrap).
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import secrets

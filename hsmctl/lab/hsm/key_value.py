@@ -6,8 +6,6 @@ value as a fault. `token_key` is the AES key with which SoftHSM encrypts the byt
 `cryptography` is imported on first use.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import Mapping

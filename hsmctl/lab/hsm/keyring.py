@@ -6,8 +6,6 @@ attributes and sharing apply to this HSM only; the client repeats them on the ot
 Callers must hold the HSM's module lock (`Node.lock`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path

@@ -15,8 +15,6 @@ The settings are those of `configure-pkcs11` on the lab's client host. Callers m
 (`Node.lock`).
 """
 
-from __future__ import annotations
-
 import ctypes
 import time
 from collections import deque

@@ -5,8 +5,6 @@ functions. Pointers are passed as integers, because CK_ULONG (`WORD`) is as wide
 lab runs on.
 """
 
-from __future__ import annotations
-
 import ctypes
 import sys
 from collections.abc import Callable, Iterator, Mapping

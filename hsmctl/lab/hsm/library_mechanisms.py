@@ -11,8 +11,6 @@ are the standard numbers of the two RFCs.
 `cryptography` is imported on first use.
 """
 
-from __future__ import annotations
-
 import ctypes
 import secrets
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ file. The emulated library (`library.py`) adds them in C_GetAttributeValue and i
 module lock (`Node.lock`).
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from hsmctl.base.errors import Conflict

@@ -5,8 +5,6 @@ Only a SoftHSM search gives an object a handle, and such a search reads every ob
 otherwise is SoftHSM searched. Callers must hold the HSM's module lock (`Node.lock`).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable
 from functools import partial

@@ -5,8 +5,6 @@ from the user guide (PKCS#11 attributes and key types). Return values that the g
 Princemachiavelli/cakeys reports for hsm2m.medium. The first constants are CKO_* and CKK_* numbers.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ because each has a handle; AWS does not document this.
 A `key_request` describes the new key by its `kind`, such as RSA, and its `size`; the kinds in `PAIRED` are key pairs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -6,8 +6,6 @@ Connections from the lab's own address are exempt from mutual TLS and from injec
 answers the requests.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 import struct

@@ -5,8 +5,6 @@ policies and certificates. While the process is not running, changes of users an
 instead.
 """
 
-from __future__ import annotations
-
 import logging
 import signal
 import threading

@@ -4,8 +4,6 @@
 of SoftHSM from interrupting a request. `Node` has one of each.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator

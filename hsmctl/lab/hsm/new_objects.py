@@ -5,8 +5,6 @@ attribute and reads the whole folder for each key, which is too slow for thousan
 attributes as keys that SoftHSM generates.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 

@@ -7,8 +7,6 @@ other HSMs and acknowledges the number. Until then the report stays in the outbo
 This module imports little, because there can be 32 of these processes.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -5,8 +5,6 @@ The emulated HSMs use this to read, replicate and change keys without PKCS#11. T
 big-endian with 64 bits.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from dataclasses import dataclass

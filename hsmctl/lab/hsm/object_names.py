@@ -5,8 +5,6 @@ search, which takes a third of a second with 10,000 keys; with this index, findi
 small HSM. Callers must hold the HSM's module lock (`Node.lock`).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import cached_property

@@ -3,8 +3,6 @@
 hsmctl has tables of the same facts. The lab keeps its own, so that it does not repeat a mistake in them.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -8,8 +8,6 @@ killed in between, `unsettled` works out these names at its next start. An entry
 HSMs have the change. Like those of SoftHSM, the files are not fsynced.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from pathlib import Path

@@ -5,8 +5,6 @@ replicated: the client changes them on each connected HSM (user guide, cluster s
 trust anchors (cloudhsm_cli-cluster-mtls).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace

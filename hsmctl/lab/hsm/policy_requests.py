@@ -5,8 +5,6 @@ JSON arguments. A handler returns the JSON answer or raises Refused, with a PKCS
 and a message. The rules follow the user guide (cloudhsm_cli-qm-token, cloudhsm_cli-cluster-mtls and their pages).
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from dataclasses import replace

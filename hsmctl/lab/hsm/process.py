@@ -4,8 +4,6 @@
 standard output, matches answers to commands by id, and passes events to a callback. The other end is `__main__.py`.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import signal

@@ -8,8 +8,6 @@ The values of `ObjectChangeKind` start replication. They have the `user`, the `n
 `number` by which the HSM is told the result.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass

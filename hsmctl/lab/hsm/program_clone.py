@@ -5,8 +5,6 @@ key copy (a "clone") on request, and `ProgramClones` keeps the list of them. Rep
 change, but only in that direction: objects that a program creates in its copy stay there.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pwd

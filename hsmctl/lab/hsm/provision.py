@@ -9,8 +9,6 @@ encrypted with the PIN. All tokens of a cluster have the same token key. So a co
 `token.object` to get another label, serial number and PIN, and its keys stay readable.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 import shutil

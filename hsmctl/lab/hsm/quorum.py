@@ -12,8 +12,6 @@ a timeout (user guide, quorum-auth-chsm-cli).
 `cryptography` is imported on first use.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import secrets

@@ -4,8 +4,6 @@ It holds the HSM's id, cluster and address, what it was cloned from, and the slo
 SoftHSM token. The supervisor writes it when it creates the HSM, and the HSM's process reads it at its start.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterator

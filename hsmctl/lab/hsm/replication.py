@@ -10,8 +10,6 @@ replicated.
 The key copies of other programs are targets too. No delay applies to them, and they also get edits.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import threading

@@ -4,8 +4,6 @@ For speed, they are written as object files directly into a crypto user's SoftHS
 then has them replicated. Labels and types are deterministic, so an interrupted run can be continued.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterator, Sequence
 from itertools import cycle, islice

@@ -8,8 +8,6 @@ Like those of SoftHSM, the files are not fsynced: a killed process loses nothing
 imported on first use.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

@@ -4,8 +4,6 @@ Copies have no lock files, which a backup does not need. SoftHSM cannot delete a
 `add_lock_files` adds them before a copy is used.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ Each HSM stores them in its own users.json; they are not replicated. The rules f
 are not case-sensitive, and five wrong passwords lock a user on that HSM. A "verifier" is the salted hash of a password.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

@@ -12,8 +12,6 @@ cloudhsm-cli; where AWS documents none, the wording is UNCONFIRMED. The code is 
 `missing`, which tell the client that this HSM does not need a creation or deletion.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import secrets

@@ -5,8 +5,6 @@ the emulated EC2 answers from. All addresses are in a loopback network 127.X.0.0
 use them. Ids are hashes of an object's role, so they are the same each time the document is built.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace

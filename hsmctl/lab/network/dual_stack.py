@@ -4,8 +4,6 @@ Only root could add addresses to this machine, so each IPv6 address is the IPv4-
 address.
 """
 
-from __future__ import annotations
-
 from ipaddress import IPv6Address
 from typing import Any
 

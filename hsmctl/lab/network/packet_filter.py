@@ -5,8 +5,6 @@ before TCP does, so a connection attempt times out instead of being refused. The
 This works on Linux only. It needs no privilege (socket(7), SO_ATTACH_FILTER), but some containers refuse it.
 """
 
-from __future__ import annotations
-
 import ctypes
 import socket
 import struct

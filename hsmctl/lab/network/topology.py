@@ -8,8 +8,6 @@ then adds the injected faults.
 transit gateway, or outside AWS behind a VPN, Direct Connect or Client VPN. `all` combines four of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from hsmctl.lab.network.address_plan import NetworkPlan, Topology, host_name

@@ -5,8 +5,6 @@ into the "document" that the emulated EC2 answers from. The `NetworkPlan` suppli
 name from which it derives an object's stable id.
 """
 
-from __future__ import annotations
-
 from ipaddress import ip_network
 from typing import Any
 

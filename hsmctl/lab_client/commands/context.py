@@ -4,8 +4,6 @@ Unlike the built-in context of `--lab`, this "ordinary" one goes through an AWS 
 own program generates both texts.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import replace

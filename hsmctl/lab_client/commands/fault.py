@@ -4,8 +4,6 @@ Faults are for training, and for seeing how hsmctl's checks report them. The com
 program through `LabProgram`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 They need no configured context, and pass the work to `LabRunner`.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ A scenario is a TOML file, shipped with hsmctl or written by the user, whose ste
 `lab_client/scenario.py` parses and runs it; this file has the commands and their output.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@ The cluster is created with the same steps as a real one, and an interrupted `la
 file checks the options and prints the result; `LabRunner` does the work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, fields, replace
 

@@ -4,8 +4,6 @@ Each method of `LabProgram` runs one command in a subprocess, and converts the J
 `values.py`. An error that the program reports is raised as the same `HsmctlError`. Nothing of the lab is imported here.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -4,8 +4,6 @@ The other `net` commands read that snapshot file with `--from-snapshot`. The out
 file, with a table of the data that could not be read ("holes").
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass

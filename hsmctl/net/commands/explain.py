@@ -3,8 +3,6 @@
 The command analyzes a snapshot of the AWS network configuration and sends no packets.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ could zeroize an HSM. The command analyzes a snapshot of the AWS network configu
 "gap" is something that the analysis could not check.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path

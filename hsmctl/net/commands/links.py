@@ -8,8 +8,6 @@ A client without links either needs none, as in the HSMs' own VPC, or its path c
 `why_no_links` returns a finding only in the latter case, and the client is then listed as unknown.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

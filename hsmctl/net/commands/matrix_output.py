@@ -4,8 +4,6 @@ The input has one `PairRow` for each client, HSM, port and address family. The w
 equal results share a row. If many rows have no problem, some of them are only counted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Formats the one-line result that the `net` checks give a monitoring system such as Nagios."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 _MAX_NAMED = 3

@@ -3,8 +3,6 @@
 Each command has its own module, which is imported only when it is needed.
 """
 
-from __future__ import annotations
-
 from hsmctl.cli.verb import Noun
 
 noun = Noun(

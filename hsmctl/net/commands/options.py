@@ -4,8 +4,6 @@ A command collects its options in `NetOptions` and calls `load_inquiry`. The res
 AWS network configuration, read from AWS or from a file, with the clients, HSMs and ports to check in it.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ The request path and the reply path consist of hops such as security groups, rou
 same fix. "Remarks" are the findings that are summarized once below all paths. The row classes are also the JSON output.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache

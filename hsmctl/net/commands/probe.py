@@ -7,8 +7,6 @@ A probe needs a client on which hsmctl can run commands. A static verdict needs 
 instance, interface or address in AWS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path

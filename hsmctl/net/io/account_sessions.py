@@ -4,8 +4,6 @@ The context names a role to assume or a profile to use for each such account. Th
 and of VPN and Direct Connect metrics get their sessions here.
 """
 
-from __future__ import annotations
-
 from threading import Lock
 from typing import TYPE_CHECKING
 

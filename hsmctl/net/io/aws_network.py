@@ -4,8 +4,6 @@ The snapshot collector passes a `NetworkQuery` and gets AWS's rows, or a `Networ
 the fields that `aws_operations.py` names are kept, and they are not interpreted.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -7,8 +7,6 @@ gateways, BGP keys, router configurations, tags, descriptions.
 Filters are used even where a list of ids would work, because one unknown id in such a list fails the whole call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any

@@ -6,8 +6,6 @@ Sources: Site-to-Site VPN user guide, "Monitor tunnels using CloudWatch"; Direct
 CloudWatch".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import UTC, timedelta
 from typing import Any

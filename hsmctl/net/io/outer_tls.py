@@ -8,8 +8,6 @@ customer CA. It also asks for a client certificate; a server that ends the hands
 normal answer. Nothing is sent after the handshake.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ bash script. The probe never logs in to an HSM and connects only to HSM ports. A
 cut short is an error, and is not reported as timed out.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import closing

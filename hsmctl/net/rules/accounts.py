@@ -5,8 +5,6 @@ resource also names its owner, or is part of something that does. The path analy
 hidden from one that does not exist, and the collector to choose the accounts to query.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from functools import cached_property
 

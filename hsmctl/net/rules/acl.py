@@ -8,8 +8,6 @@ HSM's port, and the reply with every port that the client may have chosen. That 
 ports. Source: VPC user guide, "Network ACL rules".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache, reduce

@@ -4,8 +4,6 @@ The HSMs' own VPC comes first, then a peered or attached VPC, then the range of 
 connected does not take an address from the site that the HSMs' routes name for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hsmctl.net.rules.cidr import Address, Cidr, collapse

@@ -4,8 +4,6 @@ AWS may pick any address of a NAT gateway or any zone of a firewall, and a Kuber
 or its node's. `explain.py` analyzes each alternative for one client, HSM and port, and merges the results here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ region, and how to select the resources. The response has the rows of the descri
 reason why there are none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime

@@ -5,8 +5,6 @@ is the IP version, 4 or 6. `ipaddress` only parses and prints: the arithmetic is
 tests containment some hundred thousand times.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Iterator
 from functools import lru_cache

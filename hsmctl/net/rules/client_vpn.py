@@ -4,8 +4,6 @@ An endpoint is either associated with subnets, where its own interfaces replace 
 to a transit gateway, which keeps them. Source: Client VPN administrator guide, "Authorization rules" and "Routes".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import NamedTuple

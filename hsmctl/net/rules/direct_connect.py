@@ -8,8 +8,6 @@ Sources: Direct Connect user guide, "Virtual interfaces", "Direct Connect gatewa
 the service model's states. Field names are lower camel case, unlike EC2's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ resolves a client or an HSM to an `Endpoint`: one address, with its interface an
 analysis follows packets. VPCs, subnets, interfaces and instances are parsed from the rows of a network snapshot.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from contextlib import suppress

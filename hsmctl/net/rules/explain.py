@@ -14,8 +14,6 @@ also say what a snapshot cannot show, such as what a firewall appliance or the c
 `acl`, `route`, `peering`, `transit_gateway`, `vpn` and `direct_connect`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple

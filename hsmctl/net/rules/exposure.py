@@ -9,8 +9,6 @@ an instance there can choose such a group. Data that is missing in the snapshot 
 that nobody has access.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum

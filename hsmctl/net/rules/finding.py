@@ -9,8 +9,6 @@ healthy one. In the codes, RT is a route table, PCX a VPC peering, SG a security
 virtual private gateway, DX Direct Connect and CVPN Client VPN.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

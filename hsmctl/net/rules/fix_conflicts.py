@@ -3,8 +3,6 @@
 Each conflict is a clause that completes "No fix is offered:".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hsmctl.net.rules.cidr import Cidr

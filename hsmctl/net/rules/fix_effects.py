@@ -3,8 +3,6 @@
 The command is read as it will be printed. Each command that a rule can propose must be in `EFFECTS` or `UNTRIED`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Iterable, Mapping

@@ -5,8 +5,6 @@ fix may take another network's route, a narrower denial or a firewall's inspecti
 transit gateway, or prevent a failover.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property

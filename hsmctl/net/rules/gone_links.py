@@ -4,8 +4,6 @@ AWS lists a deleted VPN connection or virtual interface only for a while. After 
 another account. So absence counts only if the link was searched for, and nothing on the way to a site was hidden.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from hsmctl.net.rules.direct_connect import VirtualInterface

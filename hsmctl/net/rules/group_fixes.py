@@ -5,8 +5,6 @@ or a host is replaced, and allow no more than is needed. So it names an end's `o
 only that client or cluster) where possible, and otherwise the end's `prefixes`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

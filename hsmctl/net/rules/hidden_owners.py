@@ -7,8 +7,6 @@ For a resource of an account that was not read, the fix is the setting that give
 not be an IAM permission, because no policy in the caller's account shows another account's resources.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Sorts network interfaces by whether a connection to an HSM can come from them."""
 
-from __future__ import annotations
-
 import re
 from enum import Enum, auto
 

@@ -5,8 +5,6 @@ as absent, and the caller decides what that means; the `need*` methods raise `In
 wrong type raises an error that names its place and type, but never its text, which may be a secret.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from itertools import repeat
 from typing import NamedTuple

@@ -5,8 +5,6 @@
 `--allow-unreachable` lets it keep none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 

@@ -7,8 +7,6 @@ client or cluster; and `shared_with`, a phrase for the other hosts that the pref
 for the single address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Advises the setting `links` for a client whose links the routes do not show."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hsmctl.base.settings.hints import NAME, NAMES, set_client

@@ -3,8 +3,6 @@
 The input is CloudWatch's samples of the link's state, in which 1 means up and anything less means down.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta

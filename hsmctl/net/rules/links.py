@@ -5,8 +5,6 @@ result. Peerings are taken from the hops of paths that `net explain` has analyze
 network) are found by following the HSM's reply through the network snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

@@ -4,8 +4,6 @@ This is the first step of `net explain`, which then follows packets between the 
 cannot be found, findings say why. Other findings are about the end itself, such as a stopped instance.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ hosts. A range without hosts may have private NAT gateways, which then send for 
 the client is its address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 

@@ -7,8 +7,6 @@ Sources: VPC user guide, "NAT gateway basics" and "Regional NAT gateways"; Netwo
 configurations"; transit gateway guide, "Appliance in a shared services VPC".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hsmctl.base.command import SAME_CLUSTER, Command

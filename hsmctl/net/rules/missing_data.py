@@ -4,8 +4,6 @@ A rule that misses something reports one of these findings, which makes the verd
 as open or as blocked. `add_reason` in `hidden_owners.py` later adds why the data is missing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

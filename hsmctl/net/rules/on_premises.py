@@ -5,8 +5,6 @@ The on-premises network is called a "site", and a link is a VPN connection or a 
 the rest: one working link is enough, so a broken link beside it only degrades the path.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

@@ -3,8 +3,6 @@
 `site` is always the on-premises client. `on_premises.py` combines the results for all links of a gateway.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ Findings name addresses, so a path that has one is never reused. Neither is a pa
 subnets, because links to on-premises networks have further rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from functools import cache
 

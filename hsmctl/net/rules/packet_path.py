@@ -9,8 +9,6 @@ so they are stored as "crossings" and "openings", and checked later, once for ea
 path: what follows is checked as if packets could pass, so that one check shows every problem.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple

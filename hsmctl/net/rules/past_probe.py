@@ -6,8 +6,6 @@ HSM instead. `status`, the screens and the check before deleting HSMs read the r
 an observation's `details` are a stored format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

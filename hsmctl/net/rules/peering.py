@@ -6,8 +6,6 @@ Source: VPC peering guide, "VPC peering limitations" (no transitive peering, no 
 CIDRs).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hsmctl.base.command import LiteralAwsCommand

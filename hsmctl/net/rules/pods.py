@@ -4,8 +4,6 @@ By default the VPC CNI gives IPv4 packets that leave the VPC the primary address
 that is switched off, so `explain.py` checks the path for both addresses. Source: EKS user guide, "SNAT for Pods".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

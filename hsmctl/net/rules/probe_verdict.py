@@ -5,8 +5,6 @@ contradict each other, the resulting sentence says so. A path that is predicted 
 failed probe. After a probe that reached an HSM it is unknown, never reachable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum

@@ -3,8 +3,6 @@
 `runnable_fixes.py` uses the places to say where the AWS CLI command of a fix must be run.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from hsmctl.net.rules.snapshot import Snapshot

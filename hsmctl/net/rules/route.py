@@ -4,8 +4,6 @@ The path analysis and the snapshot collector both call `choose_route`, so they f
 guide, "Route priority".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum

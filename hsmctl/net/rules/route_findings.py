@@ -8,8 +8,6 @@ Sources: VPC user guide, "Route tables", "Route priority" and "Internet gateways
 "Route tables and VPN route priority".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ take the same rule number in a network ACL. This last step rewrites the fixes so
 after another, each in the right account and region (its "place").
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 

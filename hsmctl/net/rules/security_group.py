@@ -8,8 +8,6 @@ Sources: VPC user guide, "Security group rules"; VPC peering guide, "Reference p
 guide, "Security group referencing".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 

@@ -5,8 +5,6 @@ neither its state nor a fix may concern this client. A BGP link that is down has
 shows only the preferred route for a prefix, so the answer can be unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import StrEnum
 

@@ -9,8 +9,6 @@ A section that is null or absent was not read, whereas an empty section was read
 rule checks `snapshot.vpns is None` before it concludes anything from a missing resource.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field

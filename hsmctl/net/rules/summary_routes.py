@@ -6,8 +6,6 @@ unattached VPCs in the region. The path is unknown if another link has a narrowe
 that is down names it in a static route or as its customer network.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from hsmctl.base.command import SAME_CLUSTER, Command

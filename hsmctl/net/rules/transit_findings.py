@@ -10,8 +10,6 @@ Sources: transit gateway guide, "How transit gateways work" (Availability Zones,
 propagation, black-hole routes), "Transit gateway peering attachments" (static routes only).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command

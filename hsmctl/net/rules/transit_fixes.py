@@ -7,8 +7,6 @@ A static route beats a propagated one and does not fail over, and a blackhole ro
 fix removes a route, and none leads to a link that is down. Source: transit gateway guide, "Route evaluation order".
 """
 
-from __future__ import annotations
-
 from hsmctl.net.rules.cidr import ADDRESS_BITS, Address, Cidr
 from hsmctl.net.rules.finding import FixStep, aws_command
 from hsmctl.net.rules.on_premises import (

@@ -8,8 +8,6 @@ Sources: transit gateway guide, "How transit gateways work" (Availability Zones,
 association), "Transit gateway peering" (static routes only), "Security group referencing".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache

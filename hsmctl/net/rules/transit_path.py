@@ -9,8 +9,6 @@ continues as if there were one to the destination's VPC, so that the rest is che
 "How transit gateways work".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple

@@ -10,8 +10,6 @@ For example, an HSM answers a client on premises at 192.168.1.5, and no gateway 
 gateway may serve the site, the verdict is NEEDS_OWN_ROUTE. If a VPN gateway does serve the site, it is RULED_OUT.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from enum import Enum, auto
 

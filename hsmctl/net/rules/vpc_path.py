@@ -10,8 +10,6 @@ takes the one with the index `flow.way`, and the caller repeats the walk for the
 Connections to other VPCs and to sites have their own modules: `peering`, `transit_path`, `on_premises`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 

@@ -7,8 +7,6 @@ Sources: Site-to-Site VPN user guide, "Tunnel options", "Static and dynamic rout
 `VgwTelemetry`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime

@@ -9,8 +9,6 @@ the pending store is discarded. Before that, `keep(suffix)` can back up the old 
 store of that backup.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ The advice is never to set the stored password on the HSMs: it may have been rep
 applications that have the new one would lock the user. Nor does the advice change a place that another cluster reads.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 

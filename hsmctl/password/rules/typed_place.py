@@ -1,7 +1,5 @@
 """The places of a new password that the operator types, and that is saved nowhere."""
 
-from __future__ import annotations
-
 TYPED = "prompt"
 """The place of an admin's password that is typed to activate a cluster. Unlike the empty place, it overrides the source
 that the settings name."""

@@ -4,8 +4,6 @@ The answer has a row for each rule and scope, which is a cluster or the account.
 line; `--rule` and `-o wide` add its reasons and fixes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Scripts read these fields, so their names and words must stay. `broken` means failed, and `kept` means passed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -4,8 +4,6 @@ Each result of a rule becomes one event of the class Compliance Finding (2003) i
 are the schema's ids.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The command group `hsmctl posture`, with its subcommands."""
 
-from __future__ import annotations
-
 from hsmctl.cli.verb import Noun
 from hsmctl.posture.commands.check import check
 from hsmctl.posture.commands.report import report, verify

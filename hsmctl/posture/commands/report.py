@@ -3,8 +3,6 @@
 A report is an HTML or PDF file. If it is signed, the signature is in FILE.sig and the public key in FILE.pem.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -3,8 +3,6 @@
 The baseline is the snapshot in the state folder, one for each context, that `posture diff` compares with by default.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass

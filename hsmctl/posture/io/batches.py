@@ -1,7 +1,5 @@
 """Sends a request for each of many objects, a few at a time, because AWS limits the requests per second."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from hsmctl.base.evidence import Failed

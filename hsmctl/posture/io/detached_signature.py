@@ -1,7 +1,5 @@
 """Checks the detached signature of a report for `posture verify`, as `openssl dgst -verify` does."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from hashlib import sha256
 

@@ -1,7 +1,5 @@
 """Builds the HTML of the posture report from elements, so that text from AWS and HSMs is always escaped."""
 
-from __future__ import annotations
-
 from xml.etree.ElementTree import Element, SubElement, tostring
 
 from hsmctl.base.text_format import printable

@@ -3,8 +3,6 @@
 `posture report` writes the page to a file.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from importlib import resources

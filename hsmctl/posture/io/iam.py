@@ -1,7 +1,5 @@
 """Reads IAM for the posture check: the root user, the credential report, and the policies of all users and roles."""
 
-from __future__ import annotations
-
 import csv
 import io
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Converts the HTML page of `posture report` to a PDF, with WeasyPrint from the optional extra `report`."""
 
-from __future__ import annotations
-
 import logging
 
 from hsmctl.base.errors import UsageError

@@ -6,8 +6,6 @@ CloudHSM. If a detail cannot be read, the reason goes into the field `unread` of
 returned.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence

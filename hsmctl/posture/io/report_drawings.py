@@ -3,8 +3,6 @@
 All lengths are in the units of the SVG's viewBox.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from xml.etree.ElementTree import Element
 

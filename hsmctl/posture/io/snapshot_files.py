@@ -3,8 +3,6 @@
 The file is the JSON answer of `posture snapshot`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command

@@ -3,8 +3,6 @@
 Each is read once for the whole region, and serves all clusters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cached_property
 from typing import Any

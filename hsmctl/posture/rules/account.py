@@ -1,7 +1,5 @@
 """The settings of a subnet that the network rules of the posture check need. `io/vpc_settings.py` reads them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

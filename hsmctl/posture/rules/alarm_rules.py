@@ -3,8 +3,6 @@
 An alarm counts only if it can fire and its notification reaches somebody.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Builds the AWS CLI commands that posture rules suggest as fixes. hsmctl prints them, and never runs them."""
 
-from __future__ import annotations
-
 import json
 
 from hsmctl.aws.partition import partition_of

@@ -1,7 +1,5 @@
 """The posture rules about a cluster's backups and their copies in other regions (BK)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 

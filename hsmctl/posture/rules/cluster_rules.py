@@ -3,8 +3,6 @@
 Whatever `status`, `sync check` and `client check` have already judged is converted to findings, and not judged again.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

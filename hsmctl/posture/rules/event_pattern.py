@@ -5,8 +5,6 @@ CloudTrail record of each deletion. A pattern must match whoever deletes, so the
 the caller matches nothing, and neither does a condition that is not understood.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

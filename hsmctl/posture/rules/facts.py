@@ -4,8 +4,6 @@ A fact is a field of `ClusterFacts` or `AccountFacts`, and rules name the facts 
 `posture.py` reads only the needed ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

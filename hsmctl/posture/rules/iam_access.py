@@ -13,8 +13,6 @@ Service control policies and session policies are not visible here; they can onl
 is not used, because it takes a request for each principal and evaluates no trust policy.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ holds the values of its condition keys. Where a value or an operator is not know
 guessed.
 """
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ A fix is a command only if it locks out nobody who could use MFA. Services and f
 roles get advice in words.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Mapping, Sequence

@@ -10,8 +10,6 @@ creating credentials for a user. For example, if alice may create an access key 
 her way has the means `iam:CreateAccessKey` and goes through bob.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

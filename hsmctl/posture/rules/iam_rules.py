@@ -5,8 +5,6 @@ network. `iam_reach.py` answers that from the policies, also for users and roles
 action or assume another role.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta

@@ -4,8 +4,6 @@ The security checks of the AWS account report a role with dangerous permissions 
 it; `Trust.exposure_of` answers that.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -3,8 +3,6 @@
 `io/iam.py` fills them from IAM's answers, and the posture rules about the account (IA) evaluate them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -5,8 +5,6 @@ function yields findings. This module applies the waivers and sorts the results.
 rules unknown, and never passed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any

@@ -3,8 +3,6 @@
 These rules are declared in `key/rules/lint_rules.py`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The posture rules about the audit logs that HSMs write to CloudWatch Logs (LG-04, LG-05 and LG-09)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
 

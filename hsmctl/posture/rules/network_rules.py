@@ -3,8 +3,6 @@
 A registered client is a host or address range that hsmctl's configuration lists as a client of the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 
 from hsmctl.base.command import SAME_CLUSTER, Command

@@ -5,8 +5,6 @@ the words of the JSON answer, which also calls a finding an observation. People 
 for kept.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

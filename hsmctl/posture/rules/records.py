@@ -4,8 +4,6 @@
 the reason why something is not known, and is empty if all was read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

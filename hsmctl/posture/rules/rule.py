@@ -4,8 +4,6 @@ A rule is a function in one of the modules `*_rules.py`, below `@cluster_rule(..
 decorator's arguments are the fields of `PostureRule`. `judge.py` collects the rules of these modules and runs them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum

@@ -7,8 +7,6 @@ has no secrets and no keys. It also lists what could not be read, so that a miss
 `snapshot_kinds.py` declares the kinds and their values.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 An object is identified by its kind, its name and its scope, which is the id of its cluster or account.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ An event is named as its source names it: an operation in CloudTrail, an opcode 
 the journal. Snapshots are stored in files, so the names of kinds and values must not change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto

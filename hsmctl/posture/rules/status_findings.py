@@ -1,7 +1,5 @@
 """Converts the problems that `hsmctl status` reports to findings of posture rules, so that both commands agree."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hsmctl.posture.rules.observation import PostureFinding, PostureOutcome

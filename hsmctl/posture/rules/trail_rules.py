@@ -3,8 +3,6 @@
 One good trail is enough to pass a rule.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta

@@ -3,8 +3,6 @@
 A suggested command gets `--bundle` if a quorum applies to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from hsmctl.base.command import ADMIN_VERBS, SAME_CLUSTER, Blank, Command, join_text

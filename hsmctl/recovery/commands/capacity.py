@@ -3,8 +3,6 @@
 For a parked cluster, the command only says so and exits with 0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

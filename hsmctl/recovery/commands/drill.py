@@ -1,7 +1,5 @@
 """The command `backup drill`, which tests that a backup can be restored."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial

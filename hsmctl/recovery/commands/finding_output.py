@@ -1,7 +1,5 @@
 """Formats the findings of `recovery report`, `cluster what-if` and `cluster capacity`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from hsmctl.base.command import advice_lines

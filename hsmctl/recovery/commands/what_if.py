@@ -4,8 +4,6 @@
 for each assumed loss, and this module prints their findings. Nothing is changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import click

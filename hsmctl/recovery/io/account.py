@@ -3,8 +3,6 @@
 `cluster capacity`, `recovery report` and `backup drill` use them to tell whether there is room for more.
 """
 
-from __future__ import annotations
-
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.connection import Service
 from hsmctl.recovery.rules.capacity import RegionQuotas

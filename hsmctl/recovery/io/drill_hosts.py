@@ -5,8 +5,6 @@ The file is in the home folder of the login user. Its name is derived from the c
 finds it again. The shell scripts below read their argument from the first line of standard input.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from contextlib import AbstractContextManager

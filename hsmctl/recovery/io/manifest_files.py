@@ -3,8 +3,6 @@
 A manifest is a JSON file, with the signature in FILE.sig and the public key in FILE.pem, like a posture report.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Looks for the copy of a stored password in another region, without reading the password."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hsmctl.aws.secrets import AwsPassword

@@ -4,8 +4,6 @@
 capacity` prints each resulting `LimitUse` as a row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from itertools import combinations

@@ -5,8 +5,6 @@ finding. A new process needs one configured address that responds, and learns th
 availability check it needs two HSMs (CloudHSM user guide, page manage-key-sync).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ so `Interim` blames each difference on the backup, on a change in between, or on
 that no user of the manifest could list; they are only counted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Describes what a restore test has found wrong or has checked, so that `past_drills.py` can compare two tests."""
 
-from __future__ import annotations
-
 import json
 from hashlib import sha256
 

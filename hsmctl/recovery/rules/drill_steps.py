@@ -1,7 +1,5 @@
 """Names the steps of a restore test (drill), and defines the inputs that they share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Defines the finding, the result of one check of `recovery report`, `cluster what-if` or `cluster capacity`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

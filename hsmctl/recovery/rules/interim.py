@@ -7,8 +7,6 @@ today's cluster have must also have existed when the backup was taken.
 The backup may rightly lack a key that was deleted after an older manifest, or created before a newer one.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

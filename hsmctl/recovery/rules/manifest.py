@@ -5,8 +5,6 @@ builds the same entries for a restored cluster, and `differences` finds those th
 is represented only by its check value or a digest of its public part.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime

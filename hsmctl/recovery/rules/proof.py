@@ -5,8 +5,6 @@ is a restore test: it restores a backup into a temporary cluster and compares it
 and users. A proof is a drill that passed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta

@@ -5,8 +5,6 @@ can be listed separately, so the answer is exact. A real cluster reports only ea
 on every HSM (its coverage), so the answer can be unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Sequence
 
 from hsmctl.base.command import SAME_CLUSTER, Command

@@ -5,8 +5,6 @@ that was restored from such a copy. `recovery/report.py` reads the regions, and 
 a level, a message and a fix. See the CloudHSM user guide, pages copy-backup-to-region and cloned-clusters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime

@@ -4,8 +4,6 @@
 They cover the remaining HSMs and throughput, the keys, the clients and KMS key stores.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 

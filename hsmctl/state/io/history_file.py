@@ -20,8 +20,6 @@ be read. `wrong` counts its keys that differed.
 `PRAGMA user_version` is the version of the format. Older files are upgraded step by step, and newer ones are refused.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sqlite3

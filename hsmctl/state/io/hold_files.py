@@ -6,8 +6,6 @@ holds as the same text.
 Format 1: {"v": 1, "cluster_id", "reason", "set_at" (RFC 3339), "set_by"}.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -8,8 +8,6 @@ Only their owner can read the files, and private keys are never stored here. For
 and the fields of `Initialization`; times are in RFC 3339.
 """
 
-from __future__ import annotations
-
 import getpass
 import json
 import os

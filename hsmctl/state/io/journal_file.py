@@ -9,8 +9,6 @@ ends it and adds a `recovered` record, so that it does not count as damage. A se
 written.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -7,8 +7,6 @@ Two kinds of record excuse earlier damage. `recovered` follows a line that a cra
 lists the lines that an operator has acknowledged with `doctor --repair`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator, Mapping

@@ -7,8 +7,6 @@ checksum is compared again. If lines were only appended, they are added to the s
 truncated or replaced gets a new summary.
 """
 
-from __future__ import annotations
-
 import time
 import zlib
 from collections.abc import Mapping

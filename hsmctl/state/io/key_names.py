@@ -4,8 +4,6 @@ Completion must not log in to an HSM, so it offers the labels that `key list` or
 a file with one label on each line.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256

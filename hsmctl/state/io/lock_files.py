@@ -5,8 +5,6 @@ state folder, so the kernel frees it when its process ends, even after a crash. 
 id, for messages. A team adds a lease in S3 (`shared_locks.py`).
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator

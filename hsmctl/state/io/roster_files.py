@@ -4,8 +4,6 @@ Every command adds what it reads, so that must cost no request and never fail: a
 done without.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ compare-and-swap is all that the shared journal and locks need to coordinate sev
 here is its ETag, not an S3 version id. `BucketAccess` wraps this class and handles outages.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -5,8 +5,6 @@ next step for the operator. If it can be fixed without losing anything, it also 
 calls.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import stat

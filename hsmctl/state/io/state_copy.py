@@ -5,8 +5,6 @@ while S3 fails. It has three tables: `objects` has what was read from the bucket
 still has to be written there; and `notes` has small named values of this machine, such as its id.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping

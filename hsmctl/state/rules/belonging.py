@@ -5,8 +5,6 @@ bucket, `SharedState` must upload the records of production clusters, and none o
 name its context, so this is decided by the AWS account, clusters, HSMs and tokens that it mentions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime

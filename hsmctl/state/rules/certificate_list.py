@@ -10,8 +10,6 @@ no alarm, unless it still has its successor's id. `succession.py` says what a re
 *dismiss* a certificate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta

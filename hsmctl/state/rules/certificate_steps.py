@@ -1,7 +1,5 @@
 """Words the steps for a stored certificate that stands beside a later one, for `status`, listings and imports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 

@@ -8,8 +8,6 @@ A reading is kept in the `details` of an observation; earlier releases ignore it
 replaces the one before. The field names of both classes are a stored format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import asdict, dataclass, replace
 from datetime import datetime, timedelta

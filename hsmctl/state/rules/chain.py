@@ -12,8 +12,6 @@ with the preceding number, and `previous` that of the same machine's last entry.
 machine B wrote 8, entry 9 has the hash of 8 in `after` and that of 7 in `previous`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@ scope. So `SharedHistory` can fetch a period of one cluster without reading the 
 that differed.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Iterable

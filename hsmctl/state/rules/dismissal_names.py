@@ -1,7 +1,5 @@
 """Says by which names `sync dismiss` finds a stored problem."""
 
-from __future__ import annotations
-
 from hsmctl.state.rules.lost_keys import is_lost_key, lost_key_of
 from hsmctl.state.rules.observation import StoredFinding, Topic
 from hsmctl.state.rules.ownership import OTHER_MACHINES, password_name

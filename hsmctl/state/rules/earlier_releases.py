@@ -7,8 +7,6 @@ shows in `status`.
 Each item is converted once: the `Memory` notes the times of the checks and of the last row that it has.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

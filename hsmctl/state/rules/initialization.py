@@ -6,8 +6,6 @@ SHA-256 of what it worked on, so that the next can tell that it has the same CSR
 these values.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Self

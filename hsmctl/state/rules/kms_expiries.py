@@ -4,8 +4,6 @@ A cluster's list is kept in the `details` of an observation, and the newest list
 names of `MaterialExpiry` are a stored format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass

@@ -8,8 +8,6 @@ Format 1: {"v": 1, "id", "owner", "machine", "pid", "since", "renewals", "ended"
 more, so that hsmctl needs no permission to delete.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from datetime import datetime, timedelta

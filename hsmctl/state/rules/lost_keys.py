@@ -8,8 +8,6 @@ under the subjects `lost-keys app` and `baseline /path/keys.json`. They are *twi
 its record in the journal keeps later checks from reporting the key again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from enum import StrEnum

@@ -6,8 +6,6 @@ that it does not know, but it keeps a finding's `details` as they are. So whose 
 its `context` and `needs_sighting` too.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import datetime

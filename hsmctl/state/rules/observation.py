@@ -15,8 +15,6 @@ lists `orders` on every HSM, and its sighting `IN_ORDER` closes the problem.
 A `Memory` is the observations of one cluster. No list of problems is stored: `open_problems.py` derives it from them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta

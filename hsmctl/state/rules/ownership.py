@@ -12,8 +12,6 @@ The cause of a silent host cannot be told, and earlier releases did not say whos
 weighs what other machines have seen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import replace
 from datetime import datetime, timedelta

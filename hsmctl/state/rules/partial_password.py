@@ -3,8 +3,6 @@
 No listing shows a password, so no check closes this problem. Its subject is stored with the topic POLICIES.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from hsmctl.state.rules.observation import Observation, Scope, StoredFinding, Subject, Topic

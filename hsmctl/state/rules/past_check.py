@@ -3,8 +3,6 @@
 Only the totals and the cells that differed are stored, which is enough to show later since when a key differs.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 

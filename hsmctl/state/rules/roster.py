@@ -5,8 +5,6 @@ HSM. DescribeClusters tells neither that nor an HSM's age, so every reading of a
 sync check also stores the roster as a note, which brings it to the other machines of a team.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

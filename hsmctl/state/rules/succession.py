@@ -8,8 +8,6 @@ The second `is_issued_later`, so it is the one to use. But only the first `renew
 ends its alarm.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime, timedelta
 from typing import NamedTuple

@@ -6,8 +6,6 @@ of being an error.
 The content is gzip of two lines: `summary FORMAT SHA256`, and the JSON that this hash covers.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Finds out where this exporter runs, so that a page can say where a command must be run."""
 
-from __future__ import annotations
-
 import shlex
 import socket
 import sysconfig

@@ -3,8 +3,6 @@
 The exporter runs as a service, whose output a log collector parses. Secrets are redacted as in the text format.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from datetime import UTC, datetime

@@ -4,8 +4,6 @@ The Deployment runs the exporter, and the CronJob runs `sync check`. Both have t
 and each has a name, a volume and labels of its own.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

@@ -8,8 +8,6 @@ A collection only compares key counts. With `--sync-every`, the commands also ru
 the keys. Those store their results, and the next collection shows them.
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 import signal

@@ -4,8 +4,6 @@ They give alert rules for Prometheus (or alarms for CloudWatch), a Grafana dashb
 exporter. Nothing is deployed: each command prints its text, or writes it with `--out`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

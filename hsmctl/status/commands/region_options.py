@@ -5,8 +5,6 @@ clusters, and one its *unfinished work* (interrupted operations, and what restor
 then calls them all in parallel.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial

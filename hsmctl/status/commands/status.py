@@ -5,8 +5,6 @@ it with `status_view.py`. The judging is done in `rules/status.py`. The command'
 command tree looks for that name in the module of each top-level command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -7,8 +7,6 @@ The answer says what was not checked, so that "No problems" is not read as more 
 the keys are only counted, not listed.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

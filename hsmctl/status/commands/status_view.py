@@ -7,8 +7,6 @@ Findings that have one cause are merged. For example, if CloudWatch is denied, H
 unknown, but the operator reads one problem.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import replace
 from datetime import timedelta

@@ -5,8 +5,6 @@ long-running service for `metrics serve`. Nothing is installed. The command refu
 service could not start, because that would otherwise show only later, in the system's log.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ For a large fleet, Prometheus scrapes each cluster as a target of its own: a *pr
 several exporters. This command prints these targets for Prometheus's file discovery.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from contextlib import closing

@@ -5,8 +5,6 @@ by importance (`weight`), converts them to the rows of the JSON output, and prin
 completely are always named, because an empty list would otherwise suggest that nothing happened.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime

@@ -3,8 +3,6 @@
 `rules/cloudwatch.py` computes the values of each cluster, and defines the alarms on them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from hsmctl.aws.errors import aws_errors

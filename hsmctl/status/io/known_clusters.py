@@ -3,8 +3,6 @@
 If its first listing failed, Prometheus would otherwise lose the target of each cluster, and get one for the region.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from hashlib import sha256

@@ -7,8 +7,6 @@ The server of `prometheus_client` has no limits: a client that connects and send
 `/runbook` (the page that alerts link to) and `/healthz` (whether the process answers).
 """
 
-from __future__ import annotations
-
 import json
 import re
 import socket

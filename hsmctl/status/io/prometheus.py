@@ -4,8 +4,6 @@
 imports prometheus-client, and only inside its functions, so that other commands start without it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

@@ -11,8 +11,6 @@ CloudHsmNotInSync excludes that cause.
 An alert does not read these metrics, but a *condition* that `recordings.py` keeps while its facts cannot be read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 

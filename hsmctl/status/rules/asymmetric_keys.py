@@ -6,8 +6,6 @@ the crypto users that it logged in as. If it showed 3,000 keys and CloudWatch co
 asymmetric.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from typing import NamedTuple

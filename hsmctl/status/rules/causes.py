@@ -10,8 +10,6 @@ what kind of thing is wrong.
 expected side effects as part of that repair.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import datetime

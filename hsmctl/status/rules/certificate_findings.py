@@ -6,8 +6,6 @@ earlier commands have stored. A kind that was never read could expire unnoticed;
 reads it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 

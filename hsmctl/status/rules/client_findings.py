@@ -8,8 +8,6 @@ A stored problem becomes unknown after a day (`RECENT`; its `standing` is then O
 A symptom is left out if its cause is reported: a failed probe of an unhealthy HSM is not a second problem.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -6,8 +6,6 @@ and `metrics write` send the values, and `metrics rules --sns-topic` prints the 
 an exporter that has stopped is noticed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any

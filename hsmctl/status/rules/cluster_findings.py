@@ -4,8 +4,6 @@ The numbers of HSMs and zones are compared with the *intended size*, the setting
 states, see "life cycle" in the CloudHSM user guide.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import datetime

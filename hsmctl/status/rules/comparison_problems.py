@@ -3,8 +3,6 @@
 Keys whose worst cell is the same make one problem, as in "hsm-b lacks keys a, b and 40 more".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

@@ -6,8 +6,6 @@ graphs of what is running out. Variables select the data source, context, region
 Green always needs data. What is unknown is purple, and so is a panel whose query has no result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

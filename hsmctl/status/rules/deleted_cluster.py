@@ -1,7 +1,5 @@
 """Reports a deleted cluster that a command or the settings still name, with the backup that brings it back."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, ClusterState

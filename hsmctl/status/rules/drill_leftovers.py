@@ -4,8 +4,6 @@ If the drill stops early, HSMs go on costing money, or backups with all keys rem
 by its tag. Once it is deleted, the drill's operation in the journal still tells which backups were its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta

@@ -11,8 +11,6 @@ What applications do all day, such as deleting a key that they made a minute ago
 change.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ An application that creates many keys fills the HSMs' audit logs with similar en
 events. `hsmctl timeline` and the terminal UI both group them with this module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby

@@ -5,8 +5,6 @@ which label each handle had. A handle can be used again after its key is deleted
 the events decide whether a listed label applies at an event's time.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace

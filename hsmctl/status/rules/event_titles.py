@@ -4,8 +4,6 @@ Every title begins with its outcome, so that a line which is cut at its end stay
 the opcode `CN_DELETE_USER` "deleted user bob", and its failure "could not delete user bob".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 What is not known is never OK: an HSM without a health metric is unknown, not healthy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta

@@ -4,8 +4,6 @@ Only causes are reported. If a host has wrong addresses, for example, its failur
 fault in three components is one problem.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Chooses the stored problems of client hosts that `status` reports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hsmctl.base.evidence import value_or

@@ -5,8 +5,6 @@ flagged if it is lower than another HSM's. A session count is flagged if it is n
 unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Turns the alarm about a failed HSM into a warning once its replacement works, and it is only kept."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -6,8 +6,6 @@ its stored checks, so a failed check still fails between two runs. The metrics a
 them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 

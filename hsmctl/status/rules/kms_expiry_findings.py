@@ -1,7 +1,5 @@
 """Reports for `status` the key material in KMS that has expired or expires soon, as an import or a listing noted it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hsmctl.base.command import Command

@@ -1,7 +1,5 @@
 """Reports for `status` the keys that `sync check --baseline` or `kms key list --compare` has found to be lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from hsmctl.base.command import Command

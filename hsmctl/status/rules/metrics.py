@@ -7,8 +7,6 @@ Levels are 0 ok, 1 warning, 2 critical and 3 unknown. A number that is unknown h
 mistaken for zero.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta

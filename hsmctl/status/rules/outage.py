@@ -4,8 +4,6 @@ One such host is critical if a check could use another host instead. If there is
 which alone would rank the total outage below the partial one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 

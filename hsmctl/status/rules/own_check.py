@@ -8,8 +8,6 @@ Other processes store results too. `is_overtaken` and `has_other_problems` compa
 UI shows is out of date.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import datetime, timedelta

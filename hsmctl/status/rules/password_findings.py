@@ -1,7 +1,5 @@
 """Reports for `status` a new password that may not have reached every HSM."""
 
-from __future__ import annotations
-
 from hsmctl.base.command import Command
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic

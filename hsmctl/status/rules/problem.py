@@ -8,8 +8,6 @@ A problem has sentences for people, and `topic`, `cause` and `severity` for code
 same while it lasts, so that two sources which report one fault give one line.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, field
 from datetime import datetime

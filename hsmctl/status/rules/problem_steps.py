@@ -8,8 +8,6 @@ This module chooses the rule for each problem, and stores the result as its `Rem
 the terminal UI shows them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Words a problem for somebody who is paged: what is wrong and where, how urgent that is, and what to run where."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import dropwhile

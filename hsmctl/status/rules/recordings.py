@@ -9,8 +9,6 @@ A scrape can be stored between two rules. So a rule that repeats itself reads in
 is there, and whether it can be seen, or else it waits for the next evaluation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

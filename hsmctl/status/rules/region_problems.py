@@ -4,8 +4,6 @@ The terminal UI lists them together with the problems of its clusters, so that a
 of date does not look healthy.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.base.errors import HsmctlError

@@ -4,8 +4,6 @@ Whoever loads the file maintains it, so it explains itself, and says once what t
 description is a YAML anchor.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from textwrap import indent, wrap

@@ -6,8 +6,6 @@ spots*. A problem that has left the list has ended only if it lies in none of th
 `BlindSpot.hides`, and the alert rules with the same values as labels.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -14,8 +14,6 @@ For example, an HSM that joined two minutes ago can cause one NO_METRIC problem 
 for users. All three become pending with the cause NO_METRIC and the same sentence, so `status` can show them as one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime, timedelta

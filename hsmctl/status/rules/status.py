@@ -9,8 +9,6 @@ rules come from the CloudHSM user guide (life cycle, backups, quotas, HSM metric
 developer guide (key stores).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, fields, replace
 from datetime import timedelta

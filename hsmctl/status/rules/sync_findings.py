@@ -13,8 +13,6 @@ reported.
 `judge_last_check` adds one line about the sync checks themselves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime

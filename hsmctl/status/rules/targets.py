@@ -5,8 +5,6 @@ In a large fleet, Prometheus scrapes `/probe?cluster=ID` for each cluster, and s
 computes the same list without talking to the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import sha256

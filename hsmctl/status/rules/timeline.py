@@ -8,8 +8,6 @@ Every event names its source. A source that could not be read is listed too, bec
 proves nothing. CloudTrail is late by about five minutes, and up to fifteen; audit logs may be late too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta

@@ -7,8 +7,6 @@ Each piece of work should be shown once. But an operation on a cluster is also a
 a token is found again for every region. `work_beside_clusters` and `take_unreported` remove these duplicates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

@@ -4,8 +4,6 @@ Each cluster gets an outcome of its own: a result, an error, or the reason why i
 or hangs does not affect the others. `commands/clusters_report.py` prints the outcomes.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster, ClusterState

@@ -8,8 +8,6 @@ key is destroyed, and only if a search just before finds exactly one object with
 interrupted or killed, the next run on the same cluster or token destroys its keys.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

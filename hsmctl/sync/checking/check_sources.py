@@ -8,8 +8,6 @@ To PKCS#11 a whole cluster is one token, so reading that token says nothing abou
 the evidence.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from hsmctl.base.errors import UsageError

@@ -13,8 +13,6 @@ Each check is stored twice: as an `Observation` of what it could see and what wa
 checks before an HSM's removal use, and as a line of `sync history`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ A later check compares with the baseline to notice a key that every HSM has lost
 those that the configured user saw, and `further_keys` those that only other crypto users saw. The file holds no secret.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Defines `sync canary`, which creates a test key (a canary) and measures how fast it reaches every HSM."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ which is judged from CloudWatch's counts and cloudhsm-cli's reports. `comparison
 one. The view `CLUSTERS` renders the report as text, as JSON, or as a `MonitoringResult` for Nagios and JUnit.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ separately; a `Reading` is one replica's keys or its error. The keys of each sid
 sides are clusters, their settings, users and policies are compared too; the output calls these facts.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ The document is called `CoverageDocument` after cloudhsm-cli's word for whether 
 `coverage_document` builds it from the check's result, and everything else here renders that document.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping, Sized
 from dataclasses import dataclass
 from datetime import datetime

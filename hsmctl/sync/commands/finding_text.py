@@ -3,8 +3,6 @@
 The default output shows only the due steps and a short note; `-o wide` shows everything.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta

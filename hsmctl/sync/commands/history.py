@@ -4,8 +4,6 @@ For each replica, the report draws a sparkline of the number of keys that differ
 sync more than once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

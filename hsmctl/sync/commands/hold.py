@@ -4,8 +4,6 @@ The commands work on hsmctl's stored state (`session.state_connection`), on this
 change nothing in the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime

@@ -5,8 +5,6 @@ says when the last sync check ran, and which problems are open. It is built from
 (`memory.observations`); nothing is read from the HSMs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from hsmctl.aws.cluster import Cluster

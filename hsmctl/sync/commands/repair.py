@@ -4,8 +4,6 @@ The plan first sets a hold. The key's value is never changed. A key that an HSM 
 command prints what to do instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import click

@@ -7,8 +7,6 @@ or a baseline.
 `MonitoringResult` for monitoring systems.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ real cluster by CloudWatch and cloudhsm-cli (`EvidenceResult`), or compares HSMs
 `repairing/support_case.py` has the file's format; the command itself prints only a summary and the checksum.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, count

@@ -1,7 +1,5 @@
 """Defines the command group `sync` and its main command, `sync check`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The `sync` commands pass a `TypedTarget` to `SyncChecks`, which calls its method
 the protocol `Target`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Defines `sync watch`, which repeats the sync check and prints one line for each change of its result."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

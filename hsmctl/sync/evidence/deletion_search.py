@@ -1,7 +1,5 @@
 """Searches the audit logs for the deletions that failed HSMs have missed."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Reads CloudWatch's counts from around the failure of an HSM, however long ago that was."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 

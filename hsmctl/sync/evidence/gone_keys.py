@@ -3,8 +3,6 @@
 `rules/evidence/gone_keys.py` decides. Nothing is read from AWS while no key is gone.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Ends the surplus of an HSM that has left, if CloudWatch still shows that the others had caught up before."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from dataclasses import replace

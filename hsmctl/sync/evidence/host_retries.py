@@ -3,8 +3,6 @@
 A check stops at the first host that works, and would never learn that a later one has recovered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial

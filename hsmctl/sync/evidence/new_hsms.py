@@ -5,8 +5,6 @@ nothing asks AWS, which costs requests: CloudTrail has the HSMs that somebody ha
 metrics show that AWS has replaced one. Finding a new audit log needs `logs:DescribeLogStreams`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial

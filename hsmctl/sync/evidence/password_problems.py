@@ -1,7 +1,5 @@
 """Ties a refused password to the place that it was read from, so that a login with another password does not end it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Reads the counts on which the decision about last copies rests, in the same way for a plan and for the advice."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import cache, partial

@@ -1,7 +1,5 @@
 """Finds out whether a kept HSM that is back may differ from the others, although their key counts agree."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 

@@ -5,8 +5,6 @@ logs is later translated back into a label. The file `key-labels/CLUSTER.json` i
 it cannot be read or written, keys are shown without a label.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from datetime import UTC, datetime

@@ -7,8 +7,6 @@ were not listed, and why.
 A password that cannot be read, a locked user or a failed listing leaves out only that user's keys. No key is used.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable, Collection, Mapping, Sequence

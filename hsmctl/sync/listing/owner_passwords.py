@@ -4,8 +4,6 @@ hsmctl can list a crypto user's keys only with that user's password. The next st
 remove an HSM, show this command if the keys of some users could not be listed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from hsmctl.base.asking import Asking, asking

@@ -4,8 +4,6 @@ Several parts of one check need the same metric, often from different threads. E
 HSMs together. The values are returned as `Samples`: a time series for each HSM id.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import timedelta
 from threading import Lock

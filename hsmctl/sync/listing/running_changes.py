@@ -1,7 +1,5 @@
 """Lets a check wait out the seconds in which a running operation has changed a user only in part."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import timedelta

@@ -5,8 +5,6 @@ is being created, changed or deleted. So `key_listing.py` passes each user's fir
 `refresh_differing_keys`. On a busy cluster, a `CopyWait` extends the pause for keys that may be new.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress

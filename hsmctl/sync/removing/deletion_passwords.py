@@ -4,8 +4,6 @@ They are asked for while the plan is made or reviewed, because nobody may be the
 holds each answer until the change ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from hsmctl.aws.cluster import Cluster

@@ -3,8 +3,6 @@
 Holds are kept on this machine, or shared with a team in S3.
 """
 
-from __future__ import annotations
-
 from getpass import getuser
 
 from hsmctl.base.command import Command

@@ -3,8 +3,6 @@
 `last_copy_search.py` gathers the facts, and `rules/removing/decision.py` judges them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace

@@ -4,8 +4,6 @@ One of them may have been added for the same purpose, as by a colleague whose ma
 journal nobody knows, so the plan only names them.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.aws.cluster import HsmState

@@ -7,8 +7,6 @@ The plan first sets a hold, because the next HSM to be removed may be the one wi
 releases it by hand.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ The file leaves the company, so keys are numbered unless names are requested, an
 certificate, no key value and no account id.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterator, Mapping, Sequence

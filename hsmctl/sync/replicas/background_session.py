@@ -5,8 +5,6 @@ later submits questions, such as whether every HSM has those keys. A question is
 session; it runs on the session's thread.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 from collections.abc import Callable

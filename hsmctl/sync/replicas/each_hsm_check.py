@@ -13,8 +13,6 @@ A crypto user that cannot log in to the whole cluster is left out. After that, t
 logins are made one at a time. So no refused password is sent again, and no user gets locked.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

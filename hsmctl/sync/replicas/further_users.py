@@ -11,8 +11,6 @@ keys they cover.
 User names are compared in lower case.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Mapping, Sequence

@@ -6,8 +6,6 @@ host is connected to every HSM that AWS lists as ACTIVE or DEGRADED. `sync canar
 show the resulting `KeyPresence`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress

@@ -9,8 +9,6 @@ reading confirms it. A slow replica does not delay the others: they are compared
 leaves time for the second reading.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

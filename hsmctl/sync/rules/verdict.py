@@ -4,8 +4,6 @@ They are shared by both kinds of check: that of a real cluster by what AWS and c
 comparison of HSMs or tokens.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.scale import NagiosState, OpenScale

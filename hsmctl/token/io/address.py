@@ -4,8 +4,6 @@ A token is reached through a PKCS#11 library (*module*) on this machine, through
 is an HSM (*node*) of the lab.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from urllib.parse import unquote

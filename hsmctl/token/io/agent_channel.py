@@ -5,8 +5,6 @@ take hsmctl with it. An HSM of the lab answers the same requests over two nested
 `time.monotonic` value, and is checked again before each wait.
 """
 
-from __future__ import annotations
-
 import atexit
 import hashlib
 import logging

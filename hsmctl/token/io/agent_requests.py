@@ -7,8 +7,6 @@ have changed something is never repeated here.
 A `template` maps PKCS#11 attribute names, in lower case and without CKA_, to their values.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager

@@ -12,8 +12,6 @@ the number of seconds that the agent may take for its next reply.
 A refused login is never repeated: five wrong ones lock the user, which may be the one the application uses.
 """
 
-from __future__ import annotations
-
 import logging
 import ssl
 import time

@@ -5,8 +5,6 @@ key instead, and is given these functions because it uses only the standard libr
 never verified.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from cryptography import x509

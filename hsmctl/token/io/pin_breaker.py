@@ -7,8 +7,6 @@ Refusals are kept in the state folder, under a keyed fingerprint instead of the 
 PIN has become valid, so a refusal stays until `hsmctl login reset`, or until hsmctl itself sets that password.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

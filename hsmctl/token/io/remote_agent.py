@@ -5,8 +5,6 @@ agent's source code and then all requests go through the standard input of that 
 the Pythons to try, the remote command is constant.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

@@ -3,8 +3,6 @@
 The agent needs Python 3.9 or newer, and the package python-pkcs11 for anything beyond listing and comparing keys.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Unreachable
 

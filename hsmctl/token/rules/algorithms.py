@@ -7,8 +7,6 @@ CBC and CTR data is divided into requests here, and the agent divides those into
 cannot be divided and is refused above its limit.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import secrets

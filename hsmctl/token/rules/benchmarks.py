@@ -3,8 +3,6 @@
 Each benchmark creates a temporary session key on the token, and signs or encrypts with it repeatedly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from math import ceil

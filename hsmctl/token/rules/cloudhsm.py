@@ -4,8 +4,6 @@ Each check returns a `Limit` with the reason and the fix, or None if nothing kno
 the user guide for the PKCS#11 library of SDK 5.18. What it does not document is left to the library to refuse.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 The limits of a cluster and of each of its HSMs are the same, because all HSMs hold the same keys and users.
 """
 
-from __future__ import annotations
-
 from hsmctl.token.rules.hsm_types import Limits, type_named
 
 NEARLY = 80

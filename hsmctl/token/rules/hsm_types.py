@@ -1,7 +1,5 @@
 """What each HSM type can do (user guide: HSM types, quotas, FIPS validation, deprecations, hsm-metrics-cw)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 

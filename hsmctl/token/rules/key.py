@@ -11,8 +11,6 @@ Numbers are those of PKCS#11 3.1 (CKO_*, CKK_*). Labels and ids are raw bytes, b
 bytes; only `text` converts them for display.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -4,8 +4,6 @@ With that check on, a client creates and uses only keys that two HSMs have. It r
 (reported in RadiumGu/pix-proxy-samples), which looks like a hang, so progress messages and timeouts name it.
 """
 
-from __future__ import annotations
-
 import re
 
 from hsmctl.base.command import SAME_CLUSTER, Command

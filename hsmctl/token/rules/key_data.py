@@ -4,8 +4,6 @@ The `key` commands fill them from files and certificates, so that the rules need
 are left out of `repr`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -7,8 +7,6 @@ stands for the other, if a command needs that. So does an *alias*: the label of 
 none, as Java's keytool leaves it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

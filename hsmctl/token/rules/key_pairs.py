@@ -5,8 +5,6 @@ provider give them two labels and no id. So the halves are matched by id, then b
 value. Names match two keys only if their types and values do not contradict that.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from enum import StrEnum

@@ -8,8 +8,6 @@ A *half* is `private` or `public` in a key pair, or `secret` for a symmetric key
 from `--attr`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import StrEnum
 

@@ -1,7 +1,5 @@
 """A key as text, the way that steps and the journal's records store it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, ObjectClass

@@ -5,8 +5,6 @@ login to the wrong one would count towards locking a user. So hsmctl starts the 
 that has only the wanted cluster, and then expects exactly one slot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple

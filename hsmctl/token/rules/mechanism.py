@@ -4,8 +4,6 @@ A mechanism is named by its CKM_* constant without the prefix, and its parameter
 `io/agent_requests.py` converts these values to and from the requests that reach the library.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple

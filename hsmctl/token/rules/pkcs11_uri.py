@@ -8,8 +8,6 @@ attribute of its own, `x-fingerprint`. It holds the start of the object's `Mater
 value or its key check value.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence

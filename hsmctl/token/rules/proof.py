@@ -9,8 +9,6 @@ HSMs log every use of a key and may count it. So outside the lab a key is used o
 it and nothing known about it forbids that. Functions that need a cryptographic library are passed in.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence

@@ -5,8 +5,6 @@ shows it as one token), or a single HSM of the lab. An `Inventory` is the list o
 replica with its inventory or its error. An *entry* is a token's table in the settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime

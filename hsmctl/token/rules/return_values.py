@@ -5,8 +5,6 @@
 cause that the guide does not give is marked "probably".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import NamedTuple

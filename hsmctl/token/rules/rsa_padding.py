@@ -4,8 +4,6 @@
 suggest the right options. `oaep_message` removes OAEP padding from the result of a raw RSA decryption.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from itertools import product

@@ -3,8 +3,6 @@
 `cryptography` would take longer to load than most key commands take to run.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping
 from functools import lru_cache

@@ -4,8 +4,6 @@ The hints in `return_values.py` are written for CloudHSM, and would mislead on S
 replaced there. The class of a login error matters: only `PinRefused` makes hsmctl block that PIN.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from enum import Enum, auto

@@ -3,8 +3,6 @@
 Each key gets a random id and a label made from it, so that deleting it afterwards cannot hit any other key.
 """
 
-from __future__ import annotations
-
 import secrets
 from typing import NamedTuple
 

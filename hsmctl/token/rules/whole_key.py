@@ -1,7 +1,5 @@
 """Joins a key, its public half and its certificates, from a listing alone. No key is used."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A window that opens by itself would take the operator's next keystrokes as the p
 `allow_asking` names it, and the workers that it starts in turn inherit nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any

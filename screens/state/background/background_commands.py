@@ -4,8 +4,6 @@ When such a command ends, its result is shown as a notification and kept for the
 plan, the plan is dropped, because no window is left in which to confirm it.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 

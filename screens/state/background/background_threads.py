@@ -5,8 +5,6 @@ The threads are daemons, because a call that hangs in a vendor's library must no
 That rules out ThreadPoolExecutor, whose threads Python joins at exit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import threading

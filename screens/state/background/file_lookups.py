@@ -4,8 +4,6 @@ Completion and form fields call `FILES.ask` on the event loop. It runs the looku
 second for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from typing import Any

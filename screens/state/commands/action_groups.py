@@ -4,8 +4,6 @@ The commands for the selected row come first, then the screen's other commands, 
 the commands that do not apply to the row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from hsmctl.screens.state.commands.command import Offer, UiCommand

@@ -3,8 +3,6 @@
 The arguments are a subset of those of `hsmctl sync check`, and are parsed with that command's click parameters.
 """
 
-from __future__ import annotations
-
 import shlex
 
 import click

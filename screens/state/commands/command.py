@@ -5,8 +5,6 @@ these declarations. Unless it opens a screen or a form, a command is carried out
 screen or the app. `command_list.py` declares the shared commands, and each view its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple, Protocol

@@ -4,8 +4,6 @@ It also has the commands of single screens to which the setting `ui.keys` may gi
 checked without importing every screen. A *noun* is a command that opens the screen of the same name.
 """
 
-from __future__ import annotations
-
 import re
 
 from hsmctl.screens.state.commands.command import (

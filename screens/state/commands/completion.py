@@ -3,8 +3,6 @@
 `Completion` cycles through the matches as tab is pressed repeatedly. `paths` supplies the matches for file names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import islice
 from pathlib import Path

@@ -4,8 +4,6 @@ The decision uses the key's class and its PKCS#11 attributes. An attribute that 
 out.
 """
 
-from __future__ import annotations
-
 from hsmctl.screens.state.content.key_rows import KeyGroupRow
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 

@@ -1,7 +1,5 @@
 """Filters and ranks the entries of the actions menu as the user types."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

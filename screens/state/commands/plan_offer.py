@@ -4,8 +4,6 @@
 failed checks, and a variant that leaves the client hosts alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple

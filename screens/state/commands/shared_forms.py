@@ -4,8 +4,6 @@ A form opens only after the operator has allowed changes, and never in a read-on
 rules, for a command that changes no cluster, key or client host. It may still write a file or hsmctl's own state.
 """
 
-from __future__ import annotations
-
 from hsmctl.screens.state.commands.command import form_command, report_command
 
 APPROVE = form_command("approve", "approve the request in a file with your key", "quorum", "sign", changes=False)

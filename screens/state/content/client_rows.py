@@ -5,8 +5,6 @@ combines both with the problems that `status` reports for the host. From these i
 suggested fix.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple

@@ -5,8 +5,6 @@ past sync checks and the labels of generated keys. Entries that belong to one ac
 keeps them as its `parts`. For example, an operation of hsmctl and the AWS calls that it made are one action.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ The input is the UI's snapshot, a `FleetState`. The numbers of keys and users ar
 from the last sync check, whichever is newer; the sessions come from the status.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Five come from CloudWatch: keys, users, sessions, health and temperature. The si
 with 1 for a failed check and 0 for a passed one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 from functools import partial

@@ -4,8 +4,6 @@ A short journal is read whole. Of a long one only the last days are read, and it
 operations that still matter.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 

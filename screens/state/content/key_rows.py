@@ -5,8 +5,6 @@ objects over PKCS#11. `read_reports` asks cloudhsm-cli for a *report* on each ke
 `key_rows` joins both with the last sync check and the cluster's open problems.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The PKCS#11 library alone lists certificates and data objects, and cloudhsm-cli alone the keys of other crypto users.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.base.pem import from_hex

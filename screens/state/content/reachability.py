@@ -9,8 +9,6 @@ From worst to best, a path is BAD (blocked), UNREADABLE (unknown), PARTIAL (degr
 configuration) or PROVED (reached by a probe).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -4,8 +4,6 @@ This is the analysis of `hsmctl net explain`; no connection is tested. The resul
 screen, and is shared with the session so that the cluster's status reflects it too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial

@@ -4,8 +4,6 @@ Tokens that get their PIN from the same source are opened one after another. If 
 the others. The screen leaves out a token that `needs_typing`.
 """
 
-from __future__ import annotations
-
 from asyncio import Lock
 from collections import defaultdict
 from collections.abc import Hashable

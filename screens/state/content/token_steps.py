@@ -5,8 +5,6 @@ key that is only missing is copied, or restored from a backup if it is not extra
 the operator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hsmctl.base.command import Command

@@ -4,8 +4,6 @@ The work grows with keys × replicas, so it runs on a thread. This module is imp
 answered.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`CliListing`, the one dated reading of a cluster's keys. A sync check or the Keys screen supplies it."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable
 from datetime import datetime
 from typing import NamedTuple

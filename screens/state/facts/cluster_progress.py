@@ -10,8 +10,6 @@ A completed stage has a `Mark`. PROVED means that hsmctl verified the result, RE
 UNPROVEN that it was not checked, and ATTENTION that the operator skipped the verification.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta

@@ -4,8 +4,6 @@
 `SessionGroup` merges several into one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from types import MappingProxyType

@@ -5,8 +5,6 @@ A status read supplies all facts at once; between two reads, views and checks su
 each cluster until an input changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime

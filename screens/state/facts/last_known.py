@@ -4,8 +4,6 @@ There is one JSON file for each context and region in the state folder, and its 
 that cannot be read is ignored. It holds names, ids and verdicts, and nothing secret.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Sequence

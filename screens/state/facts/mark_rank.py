@@ -3,8 +3,6 @@
 `min(marks, key=rank)` therefore gives the worst of several marks.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.marks import Mark
 
 _RANKS = {mark: rank for rank, mark in enumerate(Mark)}

@@ -4,8 +4,6 @@
 screen is closed. One that is cut off because hsmctl exits can be continued with `hsmctl operation resume`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta

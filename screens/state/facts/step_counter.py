@@ -5,8 +5,6 @@ In a `cluster up`, rows are further grouped into *phases*, the stages of the wiz
 are counted instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import timedelta

@@ -3,8 +3,6 @@
 A stopped lab makes every read fail. The UI shows the single error `LAB_STOPPED` instead of all those failures.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hsmctl.base.command import Command

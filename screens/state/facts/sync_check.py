@@ -5,8 +5,6 @@ is in `judgement`. Or it relies on what the cluster reports about itself through
 result is in `coverage`. `run_sync_check.py` fills the record, and `FleetState.checks` holds it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ No log records them, so every new status is passed to `WatchedHsms`. A failure i
 it begin, and else by when it was seen here. The events last until the UI ends.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from itertools import takewhile
 

@@ -4,8 +4,6 @@ No log that hsmctl reads records them, so `ContextSession` passes every new stat
 time at which the change was seen, and lasts until the UI ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 

@@ -4,8 +4,6 @@ Once a repair has worked, the problem and its steps vanish from the status. `Kno
 new status to `WatchedRepairs`, which remembers the last repair.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime

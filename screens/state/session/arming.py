@@ -7,8 +7,6 @@ A context with the setting `protect` allows changes only with a reason. Arming s
 the option `--break-glass` does in a shell.
 """
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 from math import ceil
 

@@ -3,8 +3,6 @@
 The UI starts a check by itself only if no password prompt or keyring dialog can appear.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING

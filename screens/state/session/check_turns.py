@@ -1,7 +1,5 @@
 """Runs the sync checks of one cluster, or of a context's tokens, one after the other."""
 
-from __future__ import annotations
-
 from asyncio import Lock
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING

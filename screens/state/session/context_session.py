@@ -16,8 +16,6 @@ while the status is being read, the epoch rises, and the status is read again. S
 A *run* is an operation started in this UI.
 """
 
-from __future__ import annotations
-
 from asyncio import Lock, gather
 from collections.abc import Callable, Iterator
 from contextlib import suppress

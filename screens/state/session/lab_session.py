@@ -4,8 +4,6 @@ The lab can be stopped while the UI is open. This session then sends no requests
 lab is stopped". It also supplies the passwords of the lab's users.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

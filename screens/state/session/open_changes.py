@@ -1,7 +1,5 @@
 """Words the changes that the UI leaves open when it ends, for the terminal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The configuration file is read anew each time, so edits apply without a restart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING

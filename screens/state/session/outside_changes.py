@@ -4,8 +4,6 @@ At every refresh `ContextSession` reads a few cheap indicators, the `Circumstanc
 ones. If they differ, it repeats the expensive reads early.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple

@@ -4,8 +4,6 @@ In partial results, a new difference counts as "changing" until the check has re
 the previous check stays until a reading refutes it. `ContextSession` imports this module only for the first check.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Sequence

@@ -6,8 +6,6 @@ Each context and region has its own `ContextSession`, with its own connection, p
 read is shown as a problem and does not hide the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain

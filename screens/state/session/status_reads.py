@@ -4,8 +4,6 @@ They wrap the services behind `hsmctl status`, which `connection.use` creates. E
 service only then, so that the UI's first frame does not wait for the imports.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import replace

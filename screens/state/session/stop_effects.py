@@ -1,7 +1,5 @@
 """Reads what a running change would leave behind if it were stopped now."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from hsmctl.app.plans import leaves_behind, playbook_of

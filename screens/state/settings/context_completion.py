@@ -5,8 +5,6 @@
 is never made writable: the answers go into a copy with a new name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

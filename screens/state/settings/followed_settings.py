@@ -1,7 +1,5 @@
 """Notices the hosts and users that a command in a shell has saved, so that an open UI need not be restarted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache

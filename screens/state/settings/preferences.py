@@ -4,8 +4,6 @@ They are kept as JSON, apart from the configuration. If the file is unreadable o
 used. The history contains no secrets, because passwords are typed in their own window.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@
 keeps them in memory only, for a context that the file does not have.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import fields, replace
 from pathlib import Path

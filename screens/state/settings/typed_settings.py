@@ -8,8 +8,6 @@ Besides the three fields named below, `name` is the new cluster's name and `host
 instance or address in AWS), `sudo`, `cli` and `config_folder` are the host's settings of those names.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import replace

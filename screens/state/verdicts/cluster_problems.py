@@ -6,8 +6,6 @@ cluster without problems shows "in progress" until its status has been read and 
 "passed".
 """
 
-from __future__ import annotations
-
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.screens.state.facts.fleet_state import FleetState

@@ -5,8 +5,6 @@ A verdict is, for example, the mark ✓, the word "healthy" and the sentence "No
 `last_known` condenses the verdicts for the next start of the UI.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple

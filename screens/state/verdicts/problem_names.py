@@ -1,7 +1,5 @@
 """Names a problem in a few words, for a banner: what is at fault, and how. The list of problems has the sentence."""
 
-from __future__ import annotations
-
 from hsmctl.base.text_format import pluralize
 from hsmctl.net.rules.finding import FindingCode
 from hsmctl.screens.state.verdicts.problem_screens import screen_of

@@ -4,8 +4,6 @@
 topic, and so must not look healthy while the problem is open. Screens are named as after `:`.
 """
 
-from __future__ import annotations
-
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 from hsmctl.status.rules.sync_findings import LAST_CHECK
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel

@@ -8,8 +8,6 @@ The thing that gets the sign is a `Subject`: a predicate that selects the proble
 build these predicates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from functools import partial
 

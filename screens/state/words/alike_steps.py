@@ -1,7 +1,5 @@
 """Merges a run of alike rows of a plan into one, so that 29 new HSMs do not push the plan's effects out of sight."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import timedelta

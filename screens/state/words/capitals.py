@@ -3,8 +3,6 @@
 Names such as `hsm-a` and `ops_cu` must stay as they are, and known abbreviations are written in capitals.
 """
 
-from __future__ import annotations
-
 import re
 
 _ABBREVIATIONS = {

@@ -3,8 +3,6 @@
 The hint of a time-out is replaced, because it recommends `--timeout` and the screens have no such option.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.errors import HsmctlError, TimedOut
 
 

@@ -5,8 +5,6 @@ fill in a field, a `config set` command becomes a field or a key to press where 
 for a reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise

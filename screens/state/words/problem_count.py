@@ -1,7 +1,5 @@
 """Counts problems for the header, banners and titles. What only needs time is listed, but is not counted."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ If a command suggests a setting that the UI may change, its window offers ctrl+s
 instead of showing the command. The command's arguments alternate between a dotted key and its value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hsmctl.base.command import Blank, Command, commands_in

@@ -3,8 +3,6 @@
 The UI may have switched to another context or region than the shell's default, so a copied command must name them.
 """
 
-from __future__ import annotations
-
 from hsmctl.base.settings import Context
 from hsmctl.cli.suggestions import shell_context_of_ui, with_runnable_commands
 

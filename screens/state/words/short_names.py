@@ -1,7 +1,5 @@
 """Shortens the names of clusters, regions, AZs and states for narrow table cells."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING

@@ -6,8 +6,6 @@ objects such as a `Command`; these are reworded by their structure, and plain pa
 *repeated* command is advice to run the same command again with further options.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Builds the lines of the HSMs tab that show a cluster's certificate chains."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hsmctl.aws.cluster import Cluster

@@ -4,8 +4,6 @@ The screen reads nothing itself. It draws `self.fleet`, the shared state that ba
 base class calls `show` when that changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import ClassVar
 

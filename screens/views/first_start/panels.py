@@ -4,8 +4,6 @@
 lab, optionally with a fault to find, and posts `Chosen`. The first-start app handles both messages.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial

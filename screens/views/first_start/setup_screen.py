@@ -4,8 +4,6 @@ It runs the same `Setup` service as the command, on a thread, and acts as that s
 and `tell`. Both post a message to the UI thread, and `ask` blocks on a future until the user answers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack, suppress

@@ -3,8 +3,6 @@
 That is the case before AWS has answered, after AWS has failed, and in an empty region.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 

@@ -4,8 +4,6 @@ The panels are plain text laid out in columns, not widgets. `FleetScreen` passes
 calls it with its size.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime

@@ -5,8 +5,6 @@ the UI it must appear quickly: `body` lays out only the banner (the verdict) and
 later, and slow imports happen inside methods. Until AWS answers, it shows the state that the previous run saved.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Hashable, Iterable
 from functools import partial

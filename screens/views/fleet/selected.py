@@ -4,8 +4,6 @@ It reuses the panels of the cluster's overview screen. `FleetScreen` mounts `Sel
 whenever the cursor or the data changes.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from textual.geometry import Size

@@ -3,8 +3,6 @@
 `FleetScreen` imports this module only when the first data arrives, to start faster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import cast

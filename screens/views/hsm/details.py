@@ -3,8 +3,6 @@
 The HSM screen and the HSMs tab put these lines into their panes. Peers are the other HSMs of the same cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from textual.geometry import Size

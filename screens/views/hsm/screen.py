@@ -5,8 +5,6 @@ background workers: CloudWatch metrics, the network paths from clients, and the 
 the log every few seconds and accumulates the entries in an `AuditTail`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta

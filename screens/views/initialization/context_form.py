@@ -4,8 +4,6 @@ The wizard for a new cluster calls `ask_for_context`. The form saves the answers
 to switch to the updated context.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING
 

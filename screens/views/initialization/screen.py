@@ -4,8 +4,6 @@ It also finishes an existing cluster, all at once or one step at a time. The wiz
 forms of the commands.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from datetime import datetime

@@ -3,8 +3,6 @@
 A step of the wizard is a `Stage`, and may cover several steps of the plan of `hsmctl cluster up`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

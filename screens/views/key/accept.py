@@ -3,8 +3,6 @@
 The Keys tab opens the form for the selected key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hsmctl.app.form_fields import FieldValues, FormAnswer

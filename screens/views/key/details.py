@@ -1,7 +1,5 @@
 """Builds the detail pane of the Keys tab: a key's problems and their fixes, then its attributes."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator
 from textwrap import wrap

@@ -7,8 +7,6 @@ The `hsmctl key` commands open as forms, filled in with the *chosen* keys: the r
 the row under the cursor. The class `Mark` and `row.mark` have nothing to do with that; they are a row's status symbol.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Draws why a path is blocked and what repairs it, for the Network tab's pane and for the window that `f` opens."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from textual.geometry import Size

@@ -1,7 +1,5 @@
 """Draws the Network tab's table of *links*: the VPC peerings, VPN tunnels and Direct Connect interfaces of a client."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """The panels below the Network tab's matrix, which explain the selected path: its cause and fix first."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from functools import partial

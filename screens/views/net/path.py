@@ -1,7 +1,5 @@
 """Draws the network path from one client to one HSM, hop by hop."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from difflib import SequenceMatcher
 from functools import lru_cache

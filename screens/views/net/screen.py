@@ -7,8 +7,6 @@ A matrix row is a `PathsOfClient`. Each column is an Availability Zone with a ce
 width of that cell.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

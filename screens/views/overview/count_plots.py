@@ -1,7 +1,5 @@
 """Draws the sessions of the last hour for each HSM of a cluster, with the same scale and the same minutes for all."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 
 from textual.geometry import Size

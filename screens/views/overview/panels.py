@@ -1,7 +1,5 @@
 """Builds the Clients, Backups and Capacity panels of a cluster's Overview tab and of the fleet screen."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import date, datetime, timedelta
 from typing import NamedTuple

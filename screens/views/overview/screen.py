@@ -5,8 +5,6 @@ is in one of three widgets: the zone cards, the problem table (`self.table`) or 
 selection, and the problem panel explains its problem.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime, timedelta

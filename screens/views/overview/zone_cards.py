@@ -5,8 +5,6 @@ called a *sign*. High tiles and wide lines also plot the sessions of the last ho
 HSMs alone decide which, so that nothing moves when a reading or a problem arrives.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from math import ceil
 from typing import ClassVar, NamedTuple

@@ -5,8 +5,6 @@ is indirect: the *coverage* that `cloudhsm-cli` reports for each key and user ("
 CloudWatch's counts for each HSM, and audit logs. `SyncScreen` shows the results.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Draws two panes of the Sync tab: the evidence for a finding, and earlier checks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 

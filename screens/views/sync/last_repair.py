@@ -1,7 +1,5 @@
 """Derives the repair of a finding that the status does not have yet, for the Sync tab."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hsmctl.sync.rules.advice.next_steps import with_next_steps

@@ -8,8 +8,6 @@ A row's `cells` follow the order of `report.readings`, which has only the replic
 maps the check's order to that one.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
 from functools import lru_cache

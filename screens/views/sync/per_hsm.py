@@ -4,8 +4,6 @@ AWS does not report which HSM has a key. So an answer that follows from counts a
 never gets a tick.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime, timedelta

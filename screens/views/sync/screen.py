@@ -14,8 +14,6 @@ matrix*, with a column for each replica. Each row is a `ComparedKey`, or `Agreei
 Keys that agree share one row, unless the user has *unfolded* them or is searching.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime

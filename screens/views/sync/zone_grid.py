@@ -1,7 +1,5 @@
 """Lays out the lines of many HSMs in columns, each with the HSMs of one zone."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from textual.geometry import Size

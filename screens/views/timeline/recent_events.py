@@ -3,8 +3,6 @@
 The `read_…` functions block, so the screens call them on a thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Sequence
 from datetime import datetime, timedelta
 from typing import NamedTuple

@@ -8,8 +8,6 @@ which only the details list. A *group* (`EventGroup`) is a run of audit log entr
 "Generated key (40 times)". It takes one row until the user opens it. The HSM screen reuses the rows and columns.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence

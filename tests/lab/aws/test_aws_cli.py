@@ -1,7 +1,5 @@
 """Proves that the real AWS CLI works with the lab: all 18 CloudHSMv2 operations, and errors."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

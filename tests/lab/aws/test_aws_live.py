@@ -1,7 +1,5 @@
 """Proves with live HSMs that backups restore keys and users, and that metrics and audit logs match the HSMs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """Proves that clients with the protocol smithy-rpc-v2-cbor, as in Go and Terraform, can do what boto3 can."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """Proves that boto3 works with the emulated CloudHSMv2: all states of a cluster, and errors in AWS's format."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

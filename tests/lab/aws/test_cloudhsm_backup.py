@@ -1,7 +1,5 @@
 """Proves that backups, their tags and their policies behave as in CloudHSM, with a clock that tests move."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Proves that the lab's CloudTrail records each change and its caller, survives a restart, and hides secrets."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

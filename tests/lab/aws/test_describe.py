@@ -1,7 +1,5 @@
 """Proves that boto3 can read the lab's network, with EC2's filters and together with objects in moto."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

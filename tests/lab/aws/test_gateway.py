@@ -1,7 +1,5 @@
 """Proves which credentials the lab accepts, that boto3 can read its errors, and that it does not retry them."""
 
-from __future__ import annotations
-
 import json
 import os
 import urllib.request

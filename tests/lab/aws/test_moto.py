@@ -1,7 +1,5 @@
 """Proves that moto answers all other services, has the lab's network, and keeps its state after a restart."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Proves that the emulated cloudhsm-cli has the syntax, the answers and the peculiarities of the real one."""
 
-from __future__ import annotations
-
 import json
 import stat
 from dataclasses import replace

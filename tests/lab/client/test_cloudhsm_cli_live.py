@@ -1,7 +1,5 @@
 """Proves that the emulated cloudhsm-cli works with HSM processes, over a real sshd, and in a terminal."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

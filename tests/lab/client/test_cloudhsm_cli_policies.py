@@ -1,7 +1,5 @@
 """Proves that the emulated cloudhsm-cli handles quorum, trust anchors and mutual TLS as the real one does."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

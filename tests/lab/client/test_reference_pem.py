@@ -1,7 +1,5 @@
 """Proves that a reference PEM file has the public part of its key, and the reference instead of the private part."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Proves over a real sshd and with live HSMs that differing users and policies are reported and repaired."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Proves which AWS requests each fault of the AWS services affects, and which not."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Proves with live HSMs that each fault has its effect and no other, survives a restart, and can be cleared."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 from itertools import product

@@ -1,7 +1,5 @@
 """Proves that a check reports exactly the keys and HSMs that faults change, for single faults and all pairs."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

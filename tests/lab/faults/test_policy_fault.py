@@ -1,7 +1,5 @@
 """Proves that faults of policies and of the client host change one thing, and that clearing keeps later changes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

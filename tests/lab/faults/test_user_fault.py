@@ -1,7 +1,5 @@
 """Proves that cloudhsm-cli shows each user fault on one HSM only, and that it can be cleared."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Proves that HSMs have the same digest exactly if they hold the same keys, so that a client may ask one of them."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Proves that an HSM of the lab refuses what CloudHSM's PKCS#11 library refuses, with the same return values."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import contextmanager

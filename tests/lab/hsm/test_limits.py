@@ -1,7 +1,5 @@
 """Proves that an HSM refuses keys and users above its limits."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import asdict
 from pathlib import Path

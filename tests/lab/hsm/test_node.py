@@ -1,7 +1,5 @@
 """Proves that an HSM process handles logins and keys over both TLS layers, reports changes, and survives a kill."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

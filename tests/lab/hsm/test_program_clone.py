@@ -1,7 +1,5 @@
 """Proves that other programs can use their own copy of the lab's keys, and that replication updates it."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import subprocess

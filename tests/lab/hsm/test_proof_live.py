@@ -1,7 +1,5 @@
 """Proves with live HSMs that `sync check --deep` finds differing keys that a comparison of lists cannot find."""
 
-from __future__ import annotations
-
 import io
 import json
 import time

@@ -1,7 +1,5 @@
 """Proves that replication applies only reported changes, in order and exactly once."""
 
-from __future__ import annotations
-
 import fcntl
 import shutil
 import struct

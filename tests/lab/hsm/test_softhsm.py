@@ -1,7 +1,5 @@
 """Proves that SoftHSM accepts tokens created and copied in Python, and that a sweep repairs damaged ones."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Proves that names, passwords and locking of users work as in CloudHSM, also after a restart."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

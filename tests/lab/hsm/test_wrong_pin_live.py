@@ -1,7 +1,5 @@
 """Proves that a wrong PIN file causes only one failed login, on one HSM, however often a command is repeated."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Proves with live labs that `net explain` and `net probe` agree: without faults, with them, and after clearing."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Proves that all HSMs are reachable in every network of the lab, and that each fault causes its finding code."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The manual's tour of `lab up --network all`: each link is broken, and mended by the printed command."""
 
-from __future__ import annotations
-
 import pytest
 from support.forked_runs import data, hsmctl, own_lab
 from support.lab.printed_fixes import run_printed_fixes

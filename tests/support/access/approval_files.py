@@ -1,7 +1,5 @@
 """Files for approvals: a private RSA key that only its owner can read, and a bundle without signatures."""
 
-from __future__ import annotations
-
 import base64
 from datetime import datetime, timedelta
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Approvers who sign every request that appears in the current folder, while a test runs commands on a live lab."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

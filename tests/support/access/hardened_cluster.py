@@ -1,7 +1,5 @@
 """Follows the manual on the hardened cluster of a rehearsal. Call `approvers` for the signatures."""
 
-from __future__ import annotations
-
 import os
 
 from support.forked_runs import Operator, data, hsmctl

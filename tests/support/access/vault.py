@@ -1,7 +1,5 @@
 """A cluster whose passwords are stored, for the tests of password changes."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path

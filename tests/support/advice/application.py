@@ -1,7 +1,5 @@
 """An application on app1, which judges advice from outside: it has its own password and its own open connection."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """For each cause that `status` can report: a scene in which its step is followed, or the reason why there is none."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial

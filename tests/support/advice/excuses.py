@@ -1,7 +1,5 @@
 """Checks the excuses of `causes.py` against the problems and steps that `status` really gives."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """An operator who knows nothing about the fault, and runs what hsmctl prints."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Faults are injected, the advice is followed, and the lab's true state is judged."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The operator who pastes advice: what a failed command prints, and then what `status` prints."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 

@@ -1,7 +1,5 @@
 """What a fault needs to have an effect, and the check that can see it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 NO_SINGLE_READING = "no-single-reading"

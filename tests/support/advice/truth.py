@@ -1,7 +1,5 @@
 """What is true in the lab, read from its files and its supervisor without any of hsmctl's rules."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The default context and the default AWS profile are decoys. The lab is made once
 passes by a clock that the commands share.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

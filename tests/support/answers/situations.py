@@ -1,7 +1,5 @@
 """Typical situations of an operator: a cluster in memory, what has happened to it, and the command that is typed."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable

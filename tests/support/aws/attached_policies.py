@@ -3,8 +3,6 @@
 It judges the action, and the resource of a secret or parameter. Conditions are taken to hold.
 """
 
-from __future__ import annotations
-
 import json
 from fnmatch import fnmatchcase
 from pathlib import Path

@@ -1,7 +1,5 @@
 """AWS in memory: the caller, the CloudHSM control plane and changes of clusters."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta

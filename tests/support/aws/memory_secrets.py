@@ -1,7 +1,5 @@
 """Secrets Manager and Parameter Store in memory, as boto3's clients show them."""
 
-from __future__ import annotations
-
 from botocore.exceptions import ClientError
 
 

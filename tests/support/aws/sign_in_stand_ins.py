@@ -1,7 +1,5 @@
 """Stand-ins on 127.0.0.1 for what signs a user in: STS, IAM Identity Center, and a proxy that inspects TLS."""
 
-from __future__ import annotations
-
 import json
 import re
 import ssl

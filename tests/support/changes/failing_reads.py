@@ -3,8 +3,6 @@
 Whatever is not listed here as a write or as local counts as a read, so a new kind of read is tried without a change.
 """
 
-from __future__ import annotations
-
 import inspect
 import threading
 import traceback

@@ -1,7 +1,5 @@
 """A journal with the records of many commands, and the places in the source that read a journal."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import traceback

@@ -1,7 +1,5 @@
 """Runs a scene with one failing read, and says what is wrong with the outcome."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from itertools import count

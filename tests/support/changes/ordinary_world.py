@@ -1,7 +1,5 @@
 """A cluster as people run it: an ordinary context, passwords in Secrets Manager, two client hosts, and one token."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Every verb that changes something, in a world where it succeeds, and in worlds where a check must stop it."""
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What a world holds, in a form that is the same for two runs of one command."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Backups in memory; a copy becomes READY after it was listed once."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Helpers to plan and run changes of a cluster in memory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.world import CLUSTER, HSMS, FakePlane, World

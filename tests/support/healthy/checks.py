@@ -1,7 +1,5 @@
 """Every check of the command tree, of the manual and of the terminal UI, and an operator who only states intent."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A healthy account of any shape in memory, behind an ordinary context in a real configuration file."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The shapes of a healthy cluster, each as what it changes of a plain one, and the pairs of them that can occur."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 from itertools import combinations

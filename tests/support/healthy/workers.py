@@ -1,7 +1,5 @@
 """Clients of which AWS can never show the whole path, each added to the network of a healthy cluster."""
 
-from __future__ import annotations
-
 from support.net.network_cases import PORTS
 from support.net.network_rows import Row, acl, allowed, group, interface, route, subnet, table, vpc, vpc_peering
 

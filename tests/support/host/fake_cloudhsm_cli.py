@@ -4,8 +4,6 @@ The file `state` in its folder controls it. A line is `name:password` or a flag:
 """
 
 # ruff: noqa: T201
-from __future__ import annotations
-
 import json
 import os
 import shlex

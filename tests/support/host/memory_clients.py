@@ -4,8 +4,6 @@ A host reads and changes only the HSMs in `connected`. A test removes HSMs from 
 the coverage is computed from that.
 """
 
-from __future__ import annotations
-
 import base64
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence

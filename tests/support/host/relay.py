@@ -1,7 +1,5 @@
 """A TCP relay on 127.0.0.1 that counts connections, delays data, and can break a connection."""
 
-from __future__ import annotations
-
 import queue
 import socket
 import threading

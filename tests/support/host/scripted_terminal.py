@@ -1,7 +1,5 @@
 """A terminal whose output is written beforehand."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from io import BytesIO
 

@@ -4,8 +4,6 @@ The test owns the port from first to last, and sshd gets only its connections. I
 program could take it first.
 """
 
-from __future__ import annotations
-
 import getpass
 import os
 import socket

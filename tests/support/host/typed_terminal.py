@@ -1,7 +1,5 @@
 """Run a command on its own terminal and answer its questions."""
 
-from __future__ import annotations
-
 import os
 import pty
 import re

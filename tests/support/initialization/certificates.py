@@ -1,7 +1,5 @@
 """Certificates for tests. The CAs check nothing, so that a test can break one rule at a time."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 

@@ -1,7 +1,5 @@
 """A region in memory in which `cluster up` can run from nothing."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A cluster to initialize, with certificates and a CA, and processes that can die during the initialization."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import count

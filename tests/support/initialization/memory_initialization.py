@@ -1,7 +1,5 @@
 """Certificates as plain texts, and the stored progress of initializations in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from hashlib import sha256

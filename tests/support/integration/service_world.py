@@ -1,7 +1,5 @@
 """A host with servers in memory, and the command line over it with a real token."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -7,8 +7,6 @@ What verified before a step must verify after it, unless hsmctl has refused or w
 pass without a warning. Advice to tidy up is no warning, and is followed. After a break the operator repairs it.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections import Counter

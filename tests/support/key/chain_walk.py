@@ -5,8 +5,6 @@ it nothing, and nothing may cost it its name. To spare commands, a name is tried
 to it has changed, and at the end.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """A cluster and its clone in another region, between which a client host replicates users and keys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace

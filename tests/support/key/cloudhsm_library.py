@@ -4,8 +4,6 @@ Functions in SoftHSM's function list are replaced before the agent reads it. Sof
 stands behind those mechanisms: only their numbers and templates are tested.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

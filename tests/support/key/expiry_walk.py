@@ -4,8 +4,6 @@ The walk knows which certificates are in use. One that is about to end must rais
 may. Every alarm must end by its printed step, and OpenSSL must verify afterwards what it verified before.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Keys outside the token, with certificates as CAs write them: with key identifiers, usages and names."""
 
-from __future__ import annotations
-
 import hashlib
 from datetime import timedelta
 

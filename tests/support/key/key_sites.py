@@ -1,7 +1,5 @@
 """A SoftHSM token and a cluster of the lab, on which the same lines of `hsmctl key` run. Both can copy to `beta`."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import shlex

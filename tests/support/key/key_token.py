@@ -3,8 +3,6 @@
 An agent is started once for each token and kept, which saves time. The tests of the interface `Tokens` cover the start.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

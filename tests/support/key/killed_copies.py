@@ -3,8 +3,6 @@
 `python mortal.py CALLS WORDS...` starts such a process.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A name means one key: every verb that takes a key, on keys whose labels do not simply identify them."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping, Sequence
 from pathlib import Path

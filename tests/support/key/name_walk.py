@@ -1,7 +1,5 @@
 """A seeded walk over the commands that give and take labels, after each of which the labels must still work."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from pathlib import Path

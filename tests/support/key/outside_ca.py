@@ -1,7 +1,5 @@
 """A CA outside the token, which signs public keys."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from cryptography import x509

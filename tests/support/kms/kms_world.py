@@ -1,7 +1,5 @@
 """The in-memory world with KMS: hsmctl's own requests go through botocore to the lab's KMS, without a socket."""
 
-from __future__ import annotations
-
 import hmac
 import json
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The life of a cluster, with an ordinary context on a lab whose security groups admit nobody at first."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 `with EmulatedAws(folder) as aws:` starts it; `aws.client("cloudhsmv2")` is a real boto3 client for it.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Collection, Mapping

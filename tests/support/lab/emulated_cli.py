@@ -1,7 +1,5 @@
 """The emulated cloudhsm-cli with HSMs in memory: their administration is real, the network is not."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

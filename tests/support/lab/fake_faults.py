@@ -1,7 +1,5 @@
 """Lab faults in memory: an injected fault stays active until it is cleared."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """HSM ports for tests: listeners on loopback addresses that behave like HSMs, middleboxes and broken paths."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Key faults in memory: stored keys, changed as the lab changes them on disk, and the findings a check must report."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import struct

@@ -1,7 +1,5 @@
 """Kills processes of a lab at random moments, and checks the keys afterwards."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The lab's networks for tests: three HSMs, and every fault in every network in which it is possible."""
 
-from __future__ import annotations
-
 import pytest
 
 from hsmctl.lab.faults.network import NET_FAULTS

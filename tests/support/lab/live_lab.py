@@ -1,7 +1,5 @@
 """A live lab for tests, changed through the same adapters as a real cluster."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from pathlib import Path

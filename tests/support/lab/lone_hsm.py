@@ -1,7 +1,5 @@
 """One HSM process of the lab, without a supervisor."""
 
-from __future__ import annotations
-
 import queue
 import secrets
 import time

@@ -1,7 +1,5 @@
 """The lab's supervisor in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """A live lab with a cluster, a copy restored from its backup, and two client hosts that can be pointed at either."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

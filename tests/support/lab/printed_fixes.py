@@ -1,7 +1,5 @@
 """Runs what `net explain` prints as fixes in a lab, with the AWS CLI."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An ordinary context on a live lab. Commands run with `support.forked_runs.hsmctl`, exactly as they would on AWS."""
 
-from __future__ import annotations
-
 import os
 import tomllib
 from collections.abc import Iterator

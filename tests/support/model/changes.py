@@ -1,7 +1,5 @@
 """The steps of a walk in which an operator changes something with hsmctl. One change in four has a mishap."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from support.model import events

@@ -1,7 +1,5 @@
 """cloudhsm-cli on the client host of each true cluster. It reports only on the HSMs that it is connected to."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 
 from support.host.memory_clients import MemoryCluster, MemoryConsole, MemorySession

@@ -1,7 +1,5 @@
 """CloudHSM in memory with its own pace: slow states, late listings, lost and late answers, failed and replaced HSMs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field, replace
 from enum import StrEnum

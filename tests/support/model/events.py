@@ -1,7 +1,5 @@
 """The steps of a walk that happen without hsmctl: faults, repairs, other people's changes, and time."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from support.model.timeline import DAY, HOUR, MINUTE

@@ -1,7 +1,5 @@
 """The model's cluster with one faulty HSM, and the ways in which that HSM can come to hold a last copy."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 A harm that the operator has not accepted with its own override fails the test, whatever else that test is about.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 The message of a broken promise has its kind before the first colon.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from enum import Flag, auto

@@ -1,7 +1,5 @@
 """An operator who stores no password, and types at the terminal of one of the model's machines."""
 
-from __future__ import annotations
-
 import io
 import shlex
 import sys

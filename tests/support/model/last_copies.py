@@ -1,7 +1,5 @@
 """Scenes in which the first HSM of the model's cluster has a last copy that a check can see, or only seems to."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The steps of a walk in which an operator checks a cluster."""
 
-from __future__ import annotations
-
 import json
 
 from support.model.cloud import Mishaps

@@ -1,7 +1,5 @@
 """One operator's machine: its context, clock and real state folder. It runs command lines and keeps a UI open."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """What `status`, Nagios, metrics and the UI's list show on a machine."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

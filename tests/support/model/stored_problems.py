@@ -1,7 +1,5 @@
 """Each kind of problem that hsmctl stores: how it begins, its cure, and the checks that prove the cure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import NamedTuple

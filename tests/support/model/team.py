@@ -1,7 +1,5 @@
 """The model with client hosts that can be wrong by themselves, and with machines that each lack something else."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from contextlib import contextmanager

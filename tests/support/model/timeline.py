@@ -1,7 +1,5 @@
 """The true time of the model, in seconds since NOW, and the clocks that machines have."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from heapq import heappop, heappush
 from itertools import count

@@ -1,7 +1,5 @@
 """What each HSM of a cluster really holds. Keys and users are both *items*, known by a name that is used once."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field, replace
 from functools import partial

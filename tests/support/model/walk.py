@@ -3,8 +3,6 @@
 A seed always gives the same walk. `shortest` leaves out steps as long as the walk still breaks the same promise.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import contextmanager
 from dataclasses import dataclass, replace

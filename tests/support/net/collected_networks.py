@@ -1,7 +1,5 @@
 """Collects a network from a scenario, and explains it."""
 
-from __future__ import annotations
-
 import json
 
 from support.net.connectivity import Document

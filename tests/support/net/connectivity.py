@@ -1,7 +1,5 @@
 """The connectivity scenarios: documents to read, change and check."""
 
-from __future__ import annotations
-
 import atexit
 import copy
 import json

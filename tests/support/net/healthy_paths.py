@@ -3,8 +3,6 @@
 The parts are listed here, and not taken from an answer, which would lack whatever the rules overlook.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Working networks whose path runs through a NAT gateway, a firewall or an appliance."""
 
-from __future__ import annotations
-
 from support.net.connectivity import Document, row, scenario
 from support.net.network_cases import SITE
 from support.net.network_rows import (

@@ -1,7 +1,5 @@
 """`hsmctl net ...` over a connectivity scenario, either as a file or as an AWS account that answers the collector."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The cases: each network of `network_cases` as it is, and with one change."""
 
-from __future__ import annotations
-
 from support.net.network_cases import (
     CASES,
     SITE,

@@ -3,8 +3,6 @@
 A case changes one of seven working networks in one respect. Its name says which.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from support.net.network_rows import (

@@ -1,7 +1,5 @@
 """Rows of AWS's network descriptions, with the members that the rules read."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -5,8 +5,6 @@ EC2 does, and counts its calls. A test denies kinds of objects with `denied`, or
 `_region`.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """A network that is spread over several accounts, each of which sees only what AWS shows it; and eight such set-ups."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 

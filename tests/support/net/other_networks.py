@@ -1,7 +1,5 @@
 """Adds other sites, VPCs and Client VPN endpoints to a scenario."""
 
-from __future__ import annotations
-
 from support.net.network_cases import PORTS, tunnelled
 from support.net.network_rows import (
     Row,

@@ -1,7 +1,5 @@
 """AWS's answers about a network, with secrets planted in them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """Carries out the fixes of an answer on a scenario's snapshot, and refuses what AWS refuses."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

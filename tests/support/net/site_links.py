@@ -1,7 +1,5 @@
 """Finds the links to on-premises networks in a scenario."""
 
-from __future__ import annotations
-
 from support.net.connectivity import Document, row
 
 

@@ -1,7 +1,5 @@
 """PEM files for TLS tests: a CA certificate, and keys with certificates that it issued."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 

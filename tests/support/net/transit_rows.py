@@ -1,7 +1,5 @@
 """Attachments and routes of the transit gateway in a scenario."""
 
-from __future__ import annotations
-
 from support.net.connectivity import Document
 
 

@@ -1,7 +1,5 @@
 """The cells of the table of outcomes: which there are, how one is played, and its line."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The cells of the table of outcomes that may break a rule, each kind with its reason."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

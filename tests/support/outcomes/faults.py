@@ -1,7 +1,5 @@
 """The faults of the table of outcomes. Each function begins one on a `Site`, and returns its cure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """The operator of one cell, who has a job, and tries it again after the printed steps."""
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The commands of the table of outcomes: each routine job that buys or deletes HSMs, and the two monitors."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

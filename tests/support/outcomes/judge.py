@@ -1,7 +1,5 @@
 """Judges the commands of one cell by the model's true state, with the four rules of the table of outcomes."""
 
-from __future__ import annotations
-
 import re
 from enum import StrEnum
 

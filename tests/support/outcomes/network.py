@@ -1,7 +1,5 @@
 """The VPC of the model's cluster as EC2 describes it, for client hosts that have a `source`."""
 
-from __future__ import annotations
-
 from support.net.network_world import SnapshotNetwork
 
 _EVERYWHERE = "0.0.0.0/0"

@@ -1,7 +1,5 @@
 """Bugs to plant in a copy of hsmctl, each with a cell that CI plays. As a program, this prints that cell's record."""
 
-from __future__ import annotations
-
 import sys
 from typing import NamedTuple
 

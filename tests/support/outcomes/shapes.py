@@ -1,7 +1,5 @@
 """The shapes of the table of outcomes, and the team that runs a cluster of one shape."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from itertools import count

@@ -1,7 +1,5 @@
 """Reads the table of outcomes. `PYTHONPATH=tests .venv/bin/python -m support.outcomes.table` writes it anew."""
 
-from __future__ import annotations
-
 from functools import cache
 from multiprocessing import Pool
 from pathlib import Path

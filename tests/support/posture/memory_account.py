@@ -1,7 +1,5 @@
 """An AWS account in memory, as an auditor wants it until a test changes it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """The weaknesses that the slow tests make in a lab, and the commands that `posture check` prints for each."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

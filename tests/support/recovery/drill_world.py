@@ -4,8 +4,6 @@ It has a security group of its own, a client must be configured for it, one HSM 
 check, and deleting an HSM makes a backup.
 """
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from copy import deepcopy
 from dataclasses import replace

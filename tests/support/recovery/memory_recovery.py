@@ -1,7 +1,5 @@
 """The ports of recovery in memory."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from hsmctl.cluster.rules.admission import InboundRule

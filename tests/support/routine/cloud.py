@@ -1,7 +1,5 @@
 """The model's slow AWS around clusters whose keys and users the commands can change."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from copy import copy, deepcopy
 from dataclasses import replace

@@ -6,8 +6,6 @@
 Every verb that changes something is in a job, or in `NO_JOB` with its reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial

@@ -1,7 +1,5 @@
 """The monitors that a team leaves running, and the faults that they must still see while it works."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

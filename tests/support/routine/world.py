@@ -3,8 +3,6 @@
 HSMs take minutes to come and go, and counts and logs are late.
 """
 
-from __future__ import annotations
-
 import shlex
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A configuration file with contexts to switch to."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Finds the text that a screen cuts although it has empty rows. Cells of tables may be cut."""
 
-from __future__ import annotations
-
 import re
 
 from textual.widgets import Input, OptionList, Static

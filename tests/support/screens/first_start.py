@@ -1,7 +1,5 @@
 """Runs the first start of the terminal UI, in a home with some AWS profiles."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Holds the changes of a running UI at the start of each step, until the test lets them go on."""
 
-from __future__ import annotations
-
 from threading import Semaphore
 
 from support.screens.stage import PATIENCE, Stage

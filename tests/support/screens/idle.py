@@ -4,8 +4,6 @@ Textual's own pilot sleeps at least 40 ms for each key and sends a message to ev
 takes an app that got no processor for one that has finished.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A world in memory whose answers arrive late, out of order, and now and then as errors."""
 
-from __future__ import annotations
-
 import random
 import threading
 import time

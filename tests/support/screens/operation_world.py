@@ -1,7 +1,5 @@
 """An interrupted operation in the journal of a world in memory."""
 
-from __future__ import annotations
-
 from support.world import ACCOUNT, NOW, REGION, ZONES, World
 
 from hsmctl.aws.cluster import ClusterState

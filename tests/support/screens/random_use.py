@@ -1,7 +1,5 @@
 """Sessions of a random user in worlds that fail and answer late. None may crash, hang or leave its folder."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Somebody who types, clicks, pastes and resizes at random, and does not wait for the screen."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import string

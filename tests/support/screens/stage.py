@@ -1,7 +1,5 @@
 """Runs the terminal UI for tests, with data in memory, and reads its screen as text."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Sequence

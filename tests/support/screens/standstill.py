@@ -1,7 +1,5 @@
 """Ends the process when a UI stands still, and shows where. A frozen event loop lets no timeout run."""
 
-from __future__ import annotations
-
 import asyncio
 import faulthandler
 import sys

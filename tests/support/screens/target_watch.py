@@ -1,7 +1,5 @@
 """Compare the target of each form and plan with what was on the screen when it was asked for."""
 
-from __future__ import annotations
-
 from collections import Counter
 from weakref import WeakKeyDictionary
 

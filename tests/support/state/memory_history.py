@@ -1,7 +1,5 @@
 """The history of checks in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from datetime import datetime
 from threading import Lock

@@ -1,7 +1,5 @@
 """Several machines that share one bucket and one cluster, all in memory."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from itertools import count

@@ -1,7 +1,5 @@
 """For each alert about a cluster, a world in which it fires, and what hides its facts from the exporter."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Sets up the monitors of `prometheus.md` and `monitoring.md` from the text of these pages, below one folder."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

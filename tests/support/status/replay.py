@@ -3,8 +3,6 @@
 promtool only compares with expectations. So it is told to expect nothing, and its complaints have the results.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """CloudWatch Logs in memory, with the lab's filter patterns, page limits and busy application."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """CloudTrail and the audit logs in memory: an operator added an HSM; tests change it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 

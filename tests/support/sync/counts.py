@@ -1,7 +1,5 @@
 """CloudWatch's counts for tests of the rules."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import timedelta
 

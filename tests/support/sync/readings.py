@@ -1,7 +1,5 @@
 """Short functions that make keys and readings for tests of comparisons."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from hsmctl.base.errors import Denied, Unreachable

@@ -1,7 +1,5 @@
 """Talk to the agent's conversation directly, without a process."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@
 port it prints. Every C_Login leaves a line in $PEER_LOGINS.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

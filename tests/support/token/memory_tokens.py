@@ -1,7 +1,5 @@
 """PKCS#11 tokens in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace

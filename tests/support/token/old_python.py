@@ -1,7 +1,5 @@
 """The Pythons of stock client hosts, and the agent in one of them."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

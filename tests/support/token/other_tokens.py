@@ -1,7 +1,5 @@
 """Tokens of other vendors in the current folder. Each function gives the keys of its `[[context.NAME.tokens]]`."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A SoftHSM folder with one token, for tests that need a real PKCS#11 module."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Its keys are plain values and its cryptography is a digest, which is enough to test plans, checks and output.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """A SoftHSM token with an agent that can have faults, in a child process or behind TLS."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

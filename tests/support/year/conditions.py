@@ -1,7 +1,5 @@
 """What is wrong with a cluster as a side effect of faults and of the operator's work. It may page, but need not."""
 
-from __future__ import annotations
-
 from support.year.faults import can_be_listed, can_be_tested
 from support.year.troubles import CHECKS, Trouble, next_client_check, next_counts
 

@@ -1,7 +1,5 @@
 """A few days with each kind of fault once, and with each other kind of event. As a program, it prints the verdicts."""
 
-from __future__ import annotations
-
 import json
 import sys
 from functools import partial

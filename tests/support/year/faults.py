@@ -3,8 +3,6 @@
 A function returns None if the cluster cannot have its fault now.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from support.model.team import LOCAL, SECOND_HOST

@@ -1,7 +1,5 @@
 """Counts what went wrong in a year. It believes only the simulation, and imports nothing of hsmctl."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from typing import NamedTuple
 

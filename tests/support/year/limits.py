@@ -1,7 +1,5 @@
 """The verdicts that `limits.md` declares: on a busy cluster, the counts show a gap of one key only most of the time."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from support.year.judge import EARLY_ENDS, FALSE_PAGES, LATE_PAGES

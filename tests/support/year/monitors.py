@@ -5,8 +5,6 @@ runs the exporter's job on the half hour. Each morning the first machine and two
 Quiet ticks are skipped, but no check ever runs at another time.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from contextvars import Context as Variables

@@ -1,7 +1,5 @@
 """The operator of a year, who does routine jobs, and comes only when paged."""
 
-from __future__ import annotations
-
 import logging
 import re
 from dataclasses import dataclass

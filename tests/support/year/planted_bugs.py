@@ -1,7 +1,5 @@
 """Bugs to plant in a copy of hsmctl, each with the verdict that the year's judge must give."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from support.year.judge import EARLY_ENDS, FALSE_PAGES, LATE_PAGES, LOST_KEYS, UNNAMED_HSMS

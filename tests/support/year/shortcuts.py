@@ -3,8 +3,6 @@
 Every command still reads and writes the stored state. The days that CI runs take none of these shortcuts.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 import threading

@@ -1,7 +1,5 @@
 """What is truly wrong with a cluster, and when the manual's schedule can show that it is over."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

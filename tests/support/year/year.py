@@ -3,8 +3,6 @@
 The team has no password of one key owner. With an odd seed, none of its hosts can read each HSM.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from contextlib import contextmanager

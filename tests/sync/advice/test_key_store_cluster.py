@@ -1,7 +1,5 @@
 """Checks and advice for a cluster that serves only a KMS key store."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import replace

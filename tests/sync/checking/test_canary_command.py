@@ -1,7 +1,5 @@
 """Proves that `sync canary` destroys its test keys and no others, and that it needs permission outside the lab."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Proves that tokens in a context never turn the cluster's own evidence off."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Proves that checks are recorded and summarized, and that a new key counts as healing outside the lab."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import stat

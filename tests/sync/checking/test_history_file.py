@@ -1,7 +1,5 @@
 """Proves that the history in SQLite works like the one in memory, also with old, new and damaged files."""
 
-from __future__ import annotations
-
 import sqlite3
 import stat
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Proves the summary of earlier checks: checks without a problem, the length of problems, and flapping keys."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """A requirement never hides a difference, and a baseline never forgets a key by itself."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

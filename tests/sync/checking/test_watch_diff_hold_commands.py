@@ -1,7 +1,5 @@
 """Proves that `sync watch` reports only changes, `sync diff` names the side, and `sync hold` needs a reason."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """What a sync check concludes from audit logs that are busy, late or denied, and what it does not."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """On a cluster whose keys change, new keys are being copied and lost keys fail, in every command alike."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Proves that a real cluster is checked by AWS, a client host and a crypto user, and that the grade is reported."""
 
-from __future__ import annotations
-
 import json
 import threading
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Proves that different settings of two clusters are found, and that unread ones are unknown, not equal."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Proves that every kind of difference is found in the evidence, and that reported evidence is never called in sync."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import timedelta

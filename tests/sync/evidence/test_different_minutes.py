@@ -1,7 +1,5 @@
 """HSMs that never report in the same minute are compared all the same, by the sync check and before a removal."""
 
-from __future__ import annotations
-
 import random
 from datetime import timedelta
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """Proves that the HSM which lacks a key is named where the evidence allows it, and never wrongly as certain."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Iterator, Sequence

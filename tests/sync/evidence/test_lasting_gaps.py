@@ -1,7 +1,5 @@
 """A gap that stays is found whatever the counts do, and gaps that healthy HSMs make are not."""
 
-from __future__ import annotations
-
 import random
 from datetime import timedelta
 from itertools import accumulate

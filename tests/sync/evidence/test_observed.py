@@ -1,7 +1,5 @@
 """Each condition under which a problem is stored, dated or cleared."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """Listings of single HSMs count only if they agree with that of the whole cluster."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """No HSM is deleted while it may hold the last copy of a key or user, unless the operator accepts exactly that."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Proves that attributes and sharing of a key are repaired after the cluster is put on hold, the key value never."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from getpass import getuser
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Proves that exactly the changes between two checks are found, and the side that lacks a key."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from support.sync.readings import key, reading, unreadable

@@ -1,7 +1,5 @@
 """Proves the words, the exit code and the monitoring line of `sync check` for every verdict."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Proves that `compare` finds exactly the keys and replicas that differ, and claims nothing that it could not read."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

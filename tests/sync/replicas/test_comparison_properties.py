@@ -1,7 +1,5 @@
 """Proves on random replicas that the comparison finds what a naive one finds, in any order."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import HealthCheck, given, settings

@@ -1,7 +1,5 @@
 """Proves that a cluster seen as one token has a new key "on every HSM" only if cloudhsm-cli says so for all of them."""
 
-from __future__ import annotations
-
 import secrets
 import threading
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Proves remarks, baselines and the grace period for new keys: they neither hide nor invent a difference."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """Proves that a check confirms differences by a second reading, limits its reads, and keeps its deadline."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -7,8 +7,6 @@
 A loss that no test can undo has its dismissal among its own steps. A missing key has none while the counts differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 

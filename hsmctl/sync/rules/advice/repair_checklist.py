@@ -4,8 +4,6 @@ Most problems get a list, with one row for each step. The repair of an HSM that 
 due step as its row: that is usually `hsm replace --repair`, whose plan has steps of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

@@ -6,8 +6,6 @@ Keys are matched one to one: by name and value, then by value alone, then by nam
 separately, so that the keys of one who cannot log in are not called missing.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Explains the losses against a baseline by what hsmctl has done since: renames, deletions and dismissals."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Converts what a check has found against a baseline into the observation that is stored."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import datetime
 

@@ -4,8 +4,6 @@ The summary says how often checks passed, how long problems lasted, and which ke
 once.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

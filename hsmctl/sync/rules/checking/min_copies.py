@@ -6,8 +6,6 @@ lack a key. For example, a key on a SoftHSM token and in a cluster of three HSMs
 copies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

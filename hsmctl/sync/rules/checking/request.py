@@ -4,8 +4,6 @@ Commands and screens build a `SyncRequest` and pass it to `SyncChecks.check`. It
 `Requirements` are what the check must show besides equal keys.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

@@ -10,8 +10,6 @@ about time: keys that are being copied and HSMs that are joining pass, so that a
 A *gap* is a finding that says whose keys were not listed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

@@ -7,8 +7,6 @@ one more aspect: the clusters behind the tokens, or a requirement such as `--min
 The keys that a check covers are its *scope*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ A finding that a check no longer has is not yet resolved: the check may have see
 problem is closed, and only then "fine".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import replace

@@ -4,8 +4,6 @@ A change is a new verdict, a replica that became readable or unreadable, a key t
 state of a key on one replica.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum

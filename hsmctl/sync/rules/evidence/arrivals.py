@@ -1,7 +1,5 @@
 """Tells which HSMs have just joined a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 

@@ -9,8 +9,6 @@ problem, with its `Clue`s (the evidence for it) and its `NextStep`s. Whatever co
 never counts as equal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import UTC, datetime, timedelta

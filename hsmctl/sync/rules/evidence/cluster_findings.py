@@ -7,8 +7,6 @@ them.
 One cause is reported once: a failed login of a locked user appears only as the finding about that user.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ sides. AWS reports the cluster and its certificate, and cloudhsm-cli on a client
 read, the result is unknown: neither equal nor different.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ssl
 from collections.abc import Iterator, Mapping

@@ -6,8 +6,6 @@ never proves that the HSMs are equal, so the best verdict is "no difference seen
 more than missing evidence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime

@@ -7,8 +7,6 @@ A gap that has lasted 15 minutes fails the check (DRIFT). A shorter one is a NOT
 CloudWatch has less than 15 minutes of counts, the check is incomplete (UNSEEN).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

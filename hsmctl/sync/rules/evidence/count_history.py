@@ -5,8 +5,6 @@ gaps that come and go, so only those that persist count. The rules use the gaps 
 user, and to report losses that no listing shows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

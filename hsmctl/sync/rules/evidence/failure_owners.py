@@ -3,8 +3,6 @@
 The answer is stored with the finding, and `state/rules/ownership.py` decides by it whom the failure alarms.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hsmctl.base.errors import (

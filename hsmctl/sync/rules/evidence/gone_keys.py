@@ -7,8 +7,6 @@ The logs' real format is unconfirmed, and a deletion in another format must rais
 prevents "lost", until the cluster's own deletions have shown that hsmctl recognizes them.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Says which tests of client hosts a check of the cluster has carried out on its way."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -9,8 +9,6 @@ was created after 10:00, so AWS may still be copying it. A had been everywhere, 
 A *detail* is a named JSON value in an observation.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -7,8 +7,6 @@ A log names a key by its handle, which is cloudhsm-cli's key reference as a numb
 after a deletion, so only the entries since the latest creation are about the present key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta

@@ -11,8 +11,6 @@ ago, and no check has yet seen it on every HSM. It is *new* (`is_new`) if it is 
 earlier check, other than being copied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 

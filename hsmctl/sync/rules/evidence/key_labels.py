@@ -5,8 +5,6 @@ merged into a history of `ListedLabel`s, and `label_at` looks a log entry up in 
 as `old-kek` in May and as `db-kek` in July, a deletion of handle 26 in June is that of `old-kek`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta

@@ -14,8 +14,6 @@ are only candidates if no gap is large enough, if counts and logs disagree, or i
 disconnected.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ that very key or user on the HSM, the audit log of a working HSM shows it, and t
 No deletion counts while another listed key is gone without a logged deletion.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime

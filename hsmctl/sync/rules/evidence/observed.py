@@ -9,8 +9,6 @@ leave that user's missing key open.
 CloudWatch's counts are not stored, because `status` reads them itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime

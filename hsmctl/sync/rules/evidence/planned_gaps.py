@@ -3,8 +3,6 @@
 The result says what was not listed, and closes no problem there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 

@@ -8,8 +8,6 @@ HSM. A check that reads each HSM separately is more reliable; the last finding o
 `reading`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime

@@ -7,8 +7,6 @@ reports "not in sync" and not just "incomplete". Its name comes from the error o
 unknown.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hsmctl.host.rules.reported import ReportedKey

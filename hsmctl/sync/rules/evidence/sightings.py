@@ -11,8 +11,6 @@ complete logs still have no deletion at 11:15, it becomes `NO_DELETION`.
 The hard part is to recognize the same key, because labels repeat and key references (handles, in the logs) are reused.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -7,8 +7,6 @@ The names here are a stored format, which older and newer releases share. They s
 renamed, and a field that is added must be read with a default.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -8,8 +8,6 @@ cannot rule that out: one key too many and one too few leave the count as it was
 if every user's keys were listed. All of this is derived from observations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from datetime import datetime
 

@@ -6,8 +6,6 @@ that lacks a user has one more free user slot in CloudWatch, and an HSM that loc
 logins. Each finding carries this evidence as `Clue`s, and the commands that repair it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime

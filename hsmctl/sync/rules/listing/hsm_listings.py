@@ -6,8 +6,6 @@ whether all HSMs have it. For example, a key with the coverage `full` must be in
 `inconsistent` one in some but not all. The coverage in the listing of a single HSM is ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple

@@ -5,8 +5,6 @@ any, and the listing is complete. But the count is some minutes older than the l
 while keys are being created or deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import pairwise

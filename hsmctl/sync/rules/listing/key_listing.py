@@ -5,8 +5,6 @@ skipped; every `with_…` method returns a new value. So the result also says wh
 by their key reference, the number by which cloudhsm-cli identifies them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

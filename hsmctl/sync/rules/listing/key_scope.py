@@ -8,8 +8,6 @@ For example, `app` lists 380 keys and the password of `billing` is unknown. If C
 complete. If it counts 412, the result covers "380 of 412 keys".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum

@@ -4,8 +4,6 @@ It makes the comparison that a check would have made in the last minute in which
 nothing: the others can have outgrown a failed HSM.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime

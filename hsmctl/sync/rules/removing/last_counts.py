@@ -8,8 +8,6 @@ The result is stored because a check reads only recent counts, and because the H
 the next removal, or have made up for it with new keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta

@@ -6,8 +6,6 @@ HSM by itself, or CloudWatch's counts together with a listing by every owner. A 
 equal counts: an HSM that has the only copy of one key and lacks another has as many keys as the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime

@@ -13,8 +13,6 @@ unlisted is treated alike, because that can hide a surplus.
 The subject is stored with the topic TOKENS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime

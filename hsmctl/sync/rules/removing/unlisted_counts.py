@@ -4,8 +4,6 @@ For example, three HSMs count 40 keys each, and a reading shows that one lacks a
 key more than the others, which its removal would destroy. Equal numbers prove less: they can be of different keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import datetime

@@ -11,8 +11,6 @@ A repair demands more, and no option overrides that:
 A failed HSM is not refused but *kept*: the repair restores the service, and ends before the deletion.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import StrEnum
 

@@ -9,8 +9,6 @@ is a check value or a digest of its public part. Its proof is the result of usin
 what most replicas have.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache

@@ -11,8 +11,6 @@ For speed, the code relies on nearly all keys being equal everywhere. Clones eve
 listings are compared first, then whole dictionaries, and only the rest key by key.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@
 `observe_tokens` stores only the verdict, because tokens show nothing about single HSMs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime

@@ -8,8 +8,6 @@ A key that really is missing may also be new, so that AWS is still copying it. I
 becomes `HEALING`. Neither state is an error; both make the check incomplete.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta

@@ -4,8 +4,6 @@ The readings of each side are merged into one with all their keys, and the two m
 check. If a side's own replicas disagree, that is reported separately.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 

@@ -7,8 +7,6 @@ The usual value is the most common one. With the values A, A and B, the third re
 tie, so no value is usual and both deviate. A value that a replica does not report is not compared.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import NamedTuple

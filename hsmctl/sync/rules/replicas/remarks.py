@@ -5,8 +5,6 @@ session keys, which are not compared, and audit logs that cannot show whether a 
 them as warnings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum

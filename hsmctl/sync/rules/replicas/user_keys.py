@@ -6,8 +6,6 @@ key once and another sees it twice, the inventory has it twice. The replica's ow
 always comes first.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
