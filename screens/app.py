@@ -231,7 +231,7 @@ class HsmctlApp(SessionApp):
         if not self.is_headless:
             await asyncio.sleep(_FIRST_FRAME_SECONDS)
         self.stylesheet.read_all([SCREEN_CSS, WINDOW_CSS])
-        fleet = cast("FleetScreen", self.screen_stack[0])
+        fleet = cast(FleetScreen, self.screen_stack[0])
         self.stylesheet.update(fleet)
         await fleet.add_panes()
         if self._handles_signals:
@@ -427,7 +427,7 @@ class HsmctlApp(SessionApp):
 
         noun, cluster, item, token = location
         if noun == FLEET.name:
-            return cast("BaseScreen", self.screen_stack[0])
+            return cast(BaseScreen, self.screen_stack[0])
         session = self.session
         if cluster:
             session = self.sessions.of(cluster) or session
@@ -497,7 +497,7 @@ class HsmctlApp(SessionApp):
             event.window.leave()
             return
         open_form(
-            cast("BaseScreen", event.screen), event.window, event.command, event.arguments, suggested=event.suggested
+            cast(BaseScreen, event.screen), event.window, event.command, event.arguments, suggested=event.suggested
         )
 
 

@@ -26,7 +26,7 @@ class FieldKind(StrEnum):
     FLAG = "flag"
 
 
-FieldValues = Mapping[str, Sequence[str]]
+type FieldValues = Mapping[str, Sequence[str]]
 """Filled-in values by field name. A flag that is set has one value."""
 
 
@@ -165,7 +165,7 @@ class Form:
                 raise UsageError(field.label, field.remark[1], "")
 
 
-Layout = Callable[[FieldValues], Form]
+type Layout = Callable[[FieldValues], Form]
 """A function that builds the form for the values entered so far, because suggestions, remarks and hidden fields can
 depend on them."""
 

@@ -419,7 +419,7 @@ def _generic_change(record: StepRecord) -> LeftBehind:
 _CREATIONS = (ClusterAction.CREATE_CLUSTER, ClusterAction.CREATE_HSM, KmsAction.CREATE_STORE, KmsAction.CREATE_KMS_KEY)
 """The actions for which the check whether the step has happened (their `look`) only reads from AWS."""
 
-Copies = Callable[[str, str], Sequence[Backup]]
+type Copies = Callable[[str, str], Sequence[Backup]]
 """A function that lists the copies of a backup, given the backup's id and the target region."""
 
 

@@ -24,7 +24,7 @@ from hsmctl.base.fanout import fan_out as in_parallel
 from hsmctl.base.settings import Context
 from hsmctl.base.text_format import list_names
 
-OnReading = Callable[[Sequence[Cluster]], None]
+type OnReading = Callable[[Sequence[Cluster]], None]
 
 
 class Account:

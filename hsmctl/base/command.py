@@ -19,7 +19,7 @@ from typing import Self
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.text_format import shell_word
 
-OptionValue = str | bool | tuple[str, ...]
+type OptionValue = str | bool | tuple[str, ...]
 """True for a flag, a tuple for a repeated option; an option whose value is False or empty is left out."""
 
 SAME_CLUSTER = ""

@@ -11,11 +11,11 @@ from enum import Enum
 from functools import cache, partial
 from inspect import isroutine, signature
 from types import UnionType
-from typing import Any, cast, get_args, get_origin, get_type_hints
+from typing import Any, TypeAliasType, cast, get_args, get_origin, get_type_hints
 
 from hsmctl.base.text_format import printable, short_label
 
-_Reader = Callable[[Any], Any]
+type _Reader = Callable[[Any], Any]
 
 _JSON_TYPES: Mapping[type, str] = {
     str: "text",
@@ -60,7 +60,7 @@ class StoredForm:
 
 def read_as[T](kind: type[T], value: object, *forms: StoredForm) -> T:
     """Convert a JSON value to this type, or raise JsonMismatch."""
-    return cast("T", _reader(cast("Any", kind), forms)(value))
+    return cast(T, _reader(cast(Any, kind), forms)(value))
 
 
 def read_member[T](document: object, name: str, kind: type[T], *forms: StoredForm, default: T | None = None) -> T:
@@ -70,11 +70,13 @@ def read_member[T](document: object, name: str, kind: type[T], *forms: StoredFor
         return default
     if name not in members:
         raise JsonMismatch("is missing", name)
-    return cast("T", _read_at(name, _reader(cast("Any", kind), forms), members[name]))
+    return cast(T, _read_at(name, _reader(cast(Any, kind), forms), members[name]))
 
 
 @cache
 def _reader(kind: Any, forms: tuple[StoredForm, ...]) -> _Reader:  # noqa: ANN401 - any annotation
+    if isinstance(kind, TypeAliasType):
+        return _reader(kind.__value__, forms)
     if kind in (Any, object):
         return lambda value: value
     if kind in _JSON_TYPES:
@@ -85,7 +87,7 @@ def _reader(kind: Any, forms: tuple[StoredForm, ...]) -> _Reader:  # noqa: ANN40
         return _generic_reader(origin, get_args(kind), forms)
     if isroutine(kind):
         read_argument = _reader(next(iter(get_type_hints(kind).values())), forms)
-        return lambda value: cast("_Reader", kind)(read_argument(value))
+        return lambda value: cast(_Reader, kind)(read_argument(value))
     if issubclass(kind, Enum):
         return partial(_decode, "a known word", kind)
     usual_form = StoredForm(kind, is_list=issubclass(kind, tuple))
@@ -102,7 +104,7 @@ def _generic_reader(origin: object, arguments: tuple[Any, ...], forms: tuple[Sto
     read = _reader(arguments[0], forms)
     if origin is UnionType:
         return lambda value: None if value is None else read(value)
-    collect = cast("_Reader", origin)
+    collect = cast(_Reader, origin)
     return lambda value: collect([_read_at(index, read, item) for index, item in enumerate(_expect(list, value))])
 
 

@@ -15,7 +15,7 @@ from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.change.surroundings import NameMeanings
 
-Reader = Callable[[Precondition, StepResults], Precondition]
+type Reader = Callable[[Precondition, StepResults], Precondition]
 """Checks a precondition again and returns it with the new result."""
 
 

@@ -92,7 +92,7 @@ def admin_options(*, approved: bool = True, admin: bool = True) -> Callable[[Cal
     return declare
 
 
-_Option = Callable[[Callable[..., int]], object]
+type _Option = Callable[[Callable[..., int]], object]
 
 _CLUSTER_AND_CLIENT: tuple[_Option, ...] = (
     click.option(

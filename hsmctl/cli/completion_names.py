@@ -43,7 +43,7 @@ _FORMAT = 1
 """The version of the cache file's format."""
 _HARMLESS = re.compile(r"[\w.@%+=:,/][\w.@%+=:,/-]*")
 
-Names = Iterable[tuple[str, str]]
+type Names = Iterable[tuple[str, str]]
 """Names, each with a short description."""
 
 

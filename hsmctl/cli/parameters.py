@@ -65,7 +65,7 @@ class OutputPath(click.Path):
         """Return the path; `./-` stays a file, although pathlib would shorten it to `-`."""
         if isinstance(value, str) and value != "-" and Path(value) == Path("-"):
             value = Path(value).absolute()
-        return cast("Path", super().convert(value, param, ctx))
+        return cast(Path, super().convert(value, param, ctx))
 
 
 CLUSTER_NAME = Completed("cluster")

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from hsmctl.aws.account import Account
     from hsmctl.change.rules.plan import Plan
 
-Connect = Callable[[Settings, Callable[[Prompt], Secret]], Connection]
+type Connect = Callable[[Settings, Callable[[Prompt], Secret]], Connection]
 """A function that opens a connection, given the settings and a function that prompts for secrets."""
 
 

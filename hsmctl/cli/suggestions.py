@@ -30,7 +30,7 @@ def with_runnable_commands[T](
         cluster: The cluster for commands that name none. A row's own `cluster_id` takes precedence.
         reword: Gives each piece of advice the form that the output format needs.
     """
-    return cast("T", _Completion(context, reword).complete(document, cluster))
+    return cast(T, _Completion(context, reword).complete(document, cluster))
 
 
 def shell_context_of(context: Context, flags: Flags) -> ShellContext:

@@ -300,7 +300,7 @@ def verb[**P](
             session.reads_once = session.hand_over is None and not repeats
             # A command's own --timeout arrives as the parameter `deadline`; the shared one is in `session.typed`.
             has_timeout_option = "deadline" in named
-            typed_limit = cast("float | None", named.pop("deadline", session.typed.get("timeout")))
+            typed_limit = cast(float | None, named.pop("deadline", session.typed.get("timeout")))
             time_limit = _time_limit(session, typed_limit, usual_limit, repeats=repeats)
             context = click.get_current_context()
             if context.get_parameter_source("admin") is click.core.ParameterSource.DEFAULT:

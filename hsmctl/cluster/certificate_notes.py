@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from hsmctl.token.rules.replica import Replica
 
 _logger = logging.getLogger(__name__)
-_ReadingUpdate = Callable[[CertificateReading | None], CertificateReading | None]
+type _ReadingUpdate = Callable[[CertificateReading | None], CertificateReading | None]
 """A function that makes a new reading from the stored one of the same kind and host; None if nothing was read."""
 
 

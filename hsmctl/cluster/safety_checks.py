@@ -32,7 +32,7 @@ from hsmctl.cluster.rules.staying import HealthReports, HostView, HsmLife, expec
 from hsmctl.connection import Service
 from hsmctl.state.rules.roster import FIRST_METRICS
 
-Waivers = Mapping[SafetyCheck, str]
+type Waivers = Mapping[SafetyCheck, str]
 """Safety checks that the operator waived, each with the reason."""
 
 KEY_COUNT_METRIC = "HsmKeysTokenOccupied"

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from hsmctl.token.login import Login
     from hsmctl.token.rules.replica import Replica
 
-LoginGate = Callable[["Replica", "Login", float], AbstractContextManager[None]]
+type LoginGate = Callable[[Replica, Login, float], AbstractContextManager[None]]
 """Returns a context manager around one login, which can refuse it and records a rejected password. Its arguments are
 where the login happens, the credentials, and the deadline."""
-Approval = Mapping[str, Any]
+type Approval = Mapping[str, Any]
 """A signed token file of cloudhsm-cli."""
 
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from hsmctl.host.io.console_chooser import ConsoleChooser
 
 _logger = logging.getLogger(__name__)
-_Reading = FanOut[str, tuple[HsmUser, ...]]
+type _Reading = FanOut[str, tuple[HsmUser, ...]]
 """A `user list` that runs on a background thread; `outcomes` waits for its result until a deadline."""
 
 

@@ -38,7 +38,7 @@ SAME_MASK_HINT = (
     "a key that was wrapped with two hashes, as Java does by default, must be wrapped again with one: in Java, pass an "
     "OAEPParameterSpec with MGF1ParameterSpec.SHA256"
 )
-_Cause = tuple[str, str]
+type _Cause = tuple[str, str]
 """The reason for a refusal, and the operator's next step."""
 
 

@@ -18,7 +18,7 @@ from hsmctl.state.remember import remember
 from hsmctl.state.rules.kms_expiries import MaterialExpiry, expiries_observation, stored_expiries
 
 _logger = logging.getLogger(__name__)
-_Expiries = Mapping[str, MaterialExpiry]
+type _Expiries = Mapping[str, MaterialExpiry]
 """The expiries of a region, by the id of the KMS key."""
 
 

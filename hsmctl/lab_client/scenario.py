@@ -71,7 +71,7 @@ class Clear:
     name: str | None
 
 
-Step = Say | Inject | Generate | Wait | Clear
+type Step = Say | Inject | Generate | Wait | Clear
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

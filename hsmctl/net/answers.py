@@ -45,11 +45,11 @@ _OPTIONAL = (
 _NEED_REGION = (NetworkKind.VPCS, NetworkKind.VPNS, NetworkKind.CLIENT_VPNS)
 """Kinds whose region matters later, but is not in AWS's rows."""
 
-SharedAnswers = dict[NetworkQuery, NetworkAnswer]
+type SharedAnswers = dict[NetworkQuery, NetworkAnswer]
 """A cache of responses, shared by the snapshots that are collected for one result. It is never kept longer, because a
 security group rule or a route can change at any time."""
 
-ChooseAccounts = Callable[[NeededObject], Collection[str]]
+type ChooseAccounts = Callable[[NeededObject], Collection[str]]
 """A function that returns the ids of the accounts to query for an object."""
 
 

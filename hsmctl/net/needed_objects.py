@@ -17,7 +17,7 @@ from hsmctl.net.rules.security_group import Permission
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_gateway import Attachment
 
-NeededObject = tuple[NetworkKind, str, SelectBy, str]
+type NeededObject = tuple[NetworkKind, str, SelectBy, str]
 """One thing to read: the resource kind, the region, the type of filter, and the filter's value."""
 
 _CLIENT_QUERIES = {

@@ -16,7 +16,7 @@ from hsmctl.net.rules.hidden_owners import describe_unread_account
 from hsmctl.net.rules.json_row import row_of
 from hsmctl.net.rules.missing_data import ACTIONS
 
-Sections = Mapping[str, object]
+type Sections = Mapping[str, object]
 """AWS's rows by `NetworkKind`. An empty list means that there are none, and None that they are unknown."""
 
 _TYPES = {"PrivateVirtualInterface": "private", "TransitVirtualInterface": "transit"}

@@ -21,7 +21,7 @@ from hsmctl.net.rules.summary_routes import is_better_place, leads_to_other_site
 from hsmctl.net.rules.transit_gateway import PEERINGS, Attachment, TransitRoute
 from hsmctl.net.rules.vpc_path import follow_from_subnet
 
-_Chain = dict[str, str]
+type _Chain = dict[str, str]
 """The transit gateways from the HSMs' VPC to a place, each with its region."""
 
 

@@ -27,7 +27,7 @@ from hsmctl.state.rules.observation import RECENT
 if TYPE_CHECKING:
     from hsmctl.net.io.probe import TlsProber
 
-_TargetsByClient = Mapping[str, Sequence[ProbeTarget]]
+type _TargetsByClient = Mapping[str, Sequence[ProbeTarget]]
 
 
 class NetProbes(Service):

@@ -211,7 +211,7 @@ class Passwords(Service):
             every=min(1.0, self.connection.poll_interval),
             limit=_VISIBLE_WITHIN,
         )
-        return cast("Secret", password)
+        return cast(Secret, password)
 
     def operations_that_set(self, place: str) -> list[Operation]:
         """Return the operations in the journal that have changed something with the password in a place."""

@@ -38,7 +38,7 @@ _CURRENT_WINDOW = timedelta(minutes=15)
 _HISTORY_WINDOW = timedelta(days=90)
 _FEWER_KEYS_FIX = "delete keys that are not needed, or use a second cluster"
 
-Measure = Callable[[Cluster, LimitUse], LimitUse]
+type Measure = Callable[[Cluster, LimitUse], LimitUse]
 """A function that fills in a cluster's use of one limit."""
 
 

@@ -28,7 +28,7 @@ from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
-CheckClients = Callable[[Connection, Cluster, float], dict[str, Outcome[tuple[ClientFinding, ...]]]]
+type CheckClients = Callable[[Connection, Cluster, float], dict[str, Outcome[tuple[ClientFinding, ...]]]]
 """Checks the client hosts of a cluster within some seconds, and returns the findings by host. It is passed in from
 `app/cluster_clients.py`, because this area may not import it."""
 

@@ -56,7 +56,7 @@ class FormSituation:
         return self.connection.context
 
 
-Job = Callable[[FormSituation], Layout]
+type Job = Callable[[FormSituation], Layout]
 
 
 def with_typed_fields(layout: Layout, situation: FormSituation) -> Layout:

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from hsmctl.base.marks import Mark
     from hsmctl.status.rules.problem import Problem
 
-Description = tuple[str, Sequence[Spans]]
+type Description = tuple[str, Sequence[Spans]]
 """A title and lines with all details of something."""
 
 _WINDOW_WIDTH = 104
@@ -120,7 +120,7 @@ class DataScreen(Screen[None]):
     @property
     def hsmctl_app(self) -> SessionApp:
         """Return the app, with its own type."""
-        return cast("SessionApp", self.app)
+        return cast(SessionApp, self.app)
 
     @property
     def session(self) -> ContextSession:

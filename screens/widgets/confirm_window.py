@@ -103,7 +103,7 @@ _LONGEST_NAME = 24
 _MAX_PINNED_STEPS = 3
 """The most irreversible steps that stay visible one by one. More are summarized in one sentence."""
 
-Status = Callable[[int], Iterable[Spans]]
+type Status = Callable[[int], Iterable[Spans]]
 """A function that returns the status lines above the buttons for a given width."""
 
 

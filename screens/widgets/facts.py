@@ -23,7 +23,7 @@ from hsmctl.screens.widgets.tinted import tinted
 from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.sync.rules.advice.problem_end import is_dismissal
 
-Fact = tuple[str, str]
+type Fact = tuple[str, str]
 
 
 _NAME_WIDTH = 12

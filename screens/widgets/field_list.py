@@ -33,7 +33,7 @@ from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, F
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
 from hsmctl.screens.widgets.picker import Picker
 
-Control = Picker | Choice | Check
+type Control = Picker | Choice | Check
 _LABEL_WIDTH = 12
 """Smallest width of the labels."""
 _SETTLING_ROUNDS = 5

@@ -46,9 +46,9 @@ class TextRole(StrEnum):
 ROLES = frozenset(map(str, TextRole))
 """The component classes of all screens; widgets look them up there."""
 
-Span = tuple[str, TextRole]
+type Span = tuple[str, TextRole]
 """A piece of text and its role."""
-Spans = tuple[Span, ...]
+type Spans = tuple[Span, ...]
 """One line of styled text. An empty tuple is a blank line."""
 SPACE: Span = (" ", TextRole.PLAIN)
 FILLED = {

@@ -294,7 +294,7 @@ class KeyQueue:
 
 def key_queue_of(node: DOMNode) -> KeyQueue:
     """Return the queue of a widget's app."""
-    return cast("KeyQueue", cast("Any", node.app).key_queue)
+    return cast(KeyQueue, cast(Any, node.app).key_queue)
 
 
 def _widget_and_ancestors(widget: DOMNode) -> Sequence[DOMNode]:

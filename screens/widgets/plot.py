@@ -10,7 +10,7 @@ from hsmctl.screens.widgets.column import merge_spans
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole
 
 _BLOCKS = "▁▂▃▄▅▆▇█"
-Bars = Sequence[float | None]
+type Bars = Sequence[float | None]
 """A value for each column; None where nothing was measured."""
 MIN_SAMPLES = 3
 STEPS_PER_LINE = len(_BLOCKS)

@@ -27,7 +27,7 @@ from hsmctl.aws.cluster import DRILL_TAG
 from hsmctl.aws.errors import EXPIRED, EXPIRED_OR_SKEWED, UNKNOWN_KEY
 from hsmctl.base.loopback import is_loopback
 
-Row = Mapping[str, Any]
+type Row = Mapping[str, Any]
 """A cluster, HSM or backup as AWS describes it."""
 AWS_ERRORS = (BotoCoreError, ClientError, ResponseParserError, SignInFailed)
 _STALE_CREDENTIALS = EXPIRED | UNKNOWN_KEY | {EXPIRED_OR_SKEWED}

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from acceptance_run import answer_steps, change_steps, check_steps, creation_steps, key_steps, plain_aws, plain_host
 from acceptance_run.trial import Trial
 
-Work = Callable[[Trial], None]
+type Work = Callable[[Trial], None]
 """It may be called again after a failure, so it reads what is there before it creates anything."""
 
 

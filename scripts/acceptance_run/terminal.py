@@ -12,7 +12,7 @@ from pathlib import Path
 
 from acceptance_run.waiting import MINUTE, pauses
 
-Confirm = Callable[[str, str], bool]
+type Confirm = Callable[[str, str], bool]
 """Takes a word and what it would allow, and returns whether the owner agrees."""
 _ANSWER_SECONDS = 10 * MINUTE
 

@@ -32,7 +32,7 @@ REPLICAS, KEYS, ROUNDS = 32, 16_666, 5
 SIZES = KEYS, 10 * KEYS
 ORDERS = {"one order": {}, "32 orders": {"shuffled": True}}
 FLAGS = frozenset({"token", "sensitive", "encrypt", "decrypt"})
-Result = tuple[Cost, float, int]
+type Result = tuple[Cost, float, int]
 """The cost of a comparison, its time divided by that of its peer, and the number of keys that differ."""
 
 

@@ -41,8 +41,8 @@ REGIONS = [
 ]
 HUNG, CERTIFICATE = REGIONS[-1], root("cluster", datetime.now(UTC)).pem
 VALUES = {"HsmUnhealthy": 0, "HsmUsersAvailable": 1_020}
-Document = dict[str, Any]
-Query = Callable[[str], list[Document]]
+type Document = dict[str, Any]
+type Query = Callable[[str], list[Document]]
 """Asks Prometheus."""
 
 

@@ -34,7 +34,7 @@ from hsmctl.host.io.cli_answers import users
 from hsmctl.host.io.cli_prompt import CliDialog
 from hsmctl.state.io.journal_file import FileJournal
 
-Work = Callable[[], int]
+type Work = Callable[[], int]
 TOO_LARGE = 0
 """Stands for a size past the limit."""
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal
 
-Kind = Literal["refusal", "condition"]
+type Kind = Literal["refusal", "condition"]
 
 _CHECK = re.compile(r"(^|\.)_?(check|refuse|require|verify)(_\w+)?$")
 _OBJECTION = re.compile(r"CopyAtRisk\(|\w*(refus|obstacle|unmet|fail)\w*\(|replace\(\w*(refus|obstacle|unmet|fail)")

@@ -14,7 +14,7 @@ from support.net.tls_files import Authority
 from hsmctl.agent.nested_tls import Stream, accept, connect
 
 PATIENCE = 30.0
-Serve = Callable[[Stream], None]
+type Serve = Callable[[Stream], None]
 
 
 def server_context(path: Path) -> ssl.SSLContext:

@@ -31,7 +31,7 @@ from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.key import ObjectClass as Class
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 
-Make = Callable[[PythonSession], object]
+type Make = Callable[[PythonSession], object]
 NONCE = bytes(range(32))
 ED25519 = bytes.fromhex("06032b6570")
 OF_PRIVATE = ("DECRYPT", "SIGN", "UNWRAP", "DERIVE")

@@ -83,3 +83,10 @@ def test_only_a_member_with_a_default_may_be_absent():
     assert read_member({"v": 1}, "v", int, default=0) == 1
     with pytest.raises(JsonMismatch, match="'v' is missing"):
         read_member({}, "v", int)
+
+
+type Times = tuple[datetime, ...]
+
+
+def test_an_alias_is_read_as_its_type():
+    assert read_as(Times | None, ["2026-01-01T00:00Z"]) == (datetime(2026, 1, 1, tzinfo=UTC),)

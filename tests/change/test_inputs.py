@@ -68,3 +68,16 @@ def test_shared_inputs_read_any_step_by_the_names_that_the_areas_store(shared, w
     stored_names = {field.name for writer in writers for field in fields(writer)}
     assert {field.name for field in fields(shared)} <= stored_names
     assert shared.of({"of_a_later_version": "1"}) == shared()
+
+
+type Zones = tuple[str, ...]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Aliased(Inputs):
+    zones: Zones
+    spare: Zones | None = None
+
+
+def test_an_alias_is_read_as_its_type():
+    assert Aliased.of({"zones": "a b", "spare": "c"}) == Aliased(zones=("a", "b"), spare=("c",))

@@ -19,7 +19,7 @@ NOW = datetime(2026, 11, 23, 2, 10, tzinfo=UTC)
 ORIGIN = AnswerOrigin(environment="aws", account="111122223333", region=None)
 ODD = 'a "quoted" \\ back\nslash \x1b[2J <&> é \ud800'
 
-Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
+type Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
 
 
 def samples(text: str) -> Samples:

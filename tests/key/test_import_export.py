@@ -56,7 +56,7 @@ class OneToken:
 
     @contextmanager
     def open(self, replica: Replica, login: Login, deadline: float) -> Iterator[Token]:
-        yield cast("Token", self.token)
+        yield cast(Token, self.token)
 
 
 def move() -> KeyImportExport:

@@ -81,7 +81,7 @@ class Vault(FakeObjects):
         self.keys: list[Key] = []
         super().__init__(self.keys, lambda: [self.keys])
         self._serial = serial
-        self.token = cast("Token", SimpleNamespace(objects=self))
+        self.token = cast(Token, SimpleNamespace(objects=self))
 
     def describe(self) -> TokenFacts:
         return replace(super().describe(), serial=self._serial)

@@ -17,7 +17,7 @@ from hsmctl.net.rules.missing_data import ACTIONS
 
 pytestmark = pytest.mark.extended
 
-Spot = tuple[Any, Any, str]
+type Spot = tuple[Any, Any, str]
 """A container, a key in it, and the path to it."""
 SECTIONS = sorted(set(ACTIONS) - {"Hsms", "Instances", "NatGateways", "PrefixLists"})
 

@@ -234,7 +234,7 @@ async def _effect(stage: Stage, noun: str, command: UiCommand, way: str) -> obje
 async def _palette(screen: BaseScreen) -> list[tuple[str, partial[Awaitable[None]]]]:
     """Return the commands that the palette offers on a screen, and how to run them."""
     hits = [hit async for hit in CommandProvider(screen).discover() if isinstance(hit, DiscoveryHit)]
-    return [(str(hit.text), cast("partial[Awaitable[None]]", hit.command)) for hit in hits]
+    return [(str(hit.text), cast(partial[Awaitable[None]], hit.command)) for hit in hits]
 
 
 @pytest.mark.parametrize(

@@ -49,7 +49,7 @@ async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps
         await stage.settle()
     assert len(world.plane.held[CLUSTER].hsms) == 4
     [started] = [record for record in connection.journal.records() if record["kind"] == "operation-started"]
-    plan = plan_from_record(cast("Mapping[str, Any]", started["plan"]))
+    plan = plan_from_record(cast(Mapping[str, Any], started["plan"]))
     waived = {each.what: each.waived for step in plan.steps for each in step.preconditions}
     assert waived["no HSM is degraded or unhealthy"] == "maintenance 4711"
 

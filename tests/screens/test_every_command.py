@@ -26,7 +26,7 @@ from hsmctl.screens.widgets.form_window import FormWindow
 
 pytestmark = pytest.mark.extended
 
-Seen = str | Callable[[Stage], bool]
+type Seen = str | Callable[[Stage], bool]
 """What is on the screen after the command, or another effect."""
 
 

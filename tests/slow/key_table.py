@@ -14,7 +14,7 @@ from support.judges import verify_certificate, verify_request, verify_signature
 
 from hsmctl.base.errors import ExitCode
 
-Row = tuple[str, Callable[[], object]]
+type Row = tuple[str, Callable[[], object]]
 FILES = {
     "rsa": "RSA -pkeyopt rsa_keygen_bits:2048",
     "rsa-1024": "RSA -pkeyopt rsa_keygen_bits:1024",

@@ -18,7 +18,7 @@ from slow.scratch_host import on_scratch_host
 from support.forked_runs import ANY, CLIENT, KILLED, Operator, data, hsmctl, own_lab, require, shell
 
 pytestmark = [pytest.mark.slow, pytest.mark.release(share=1)]
-Change = tuple[str, str, str]
+type Change = tuple[str, str, str]
 """A command line; a command that shows its result; a JMESPath expression that must then be true."""
 UNEQUAL = "--allow-unequal test"
 

@@ -30,7 +30,7 @@ from hsmctl.status.rules.problem import Measurement, PathFault, Problem, StatusS
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 from hsmctl.status.status import RegionReader
 
-Series = Mapping[str, Sequence[tuple[Mapping[str, str], float]]]
+type Series = Mapping[str, Sequence[tuple[Mapping[str, str], float]]]
 PROBLEM = Problem(topic=StatusTopic.KEYS, severity=StatusSeverity.CRITICAL, brief="", says="")
 
 

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import fields, is_dataclass
 from datetime import datetime
 from enum import Enum
-from typing import Any, Union, get_args, get_origin, get_type_hints
+from typing import Any, TypeAliasType, Union, get_args, get_origin, get_type_hints
 
 from hsmctl.cli.view import View
 
@@ -42,6 +42,8 @@ def _schema(hint: Any) -> Mapping[str, object]:
     Raises:
         TypeError: the type is not allowed in documents.
     """
+    if isinstance(hint, TypeAliasType):
+        return _schema(hint.__value__)
     if hint in _PLAIN:
         return _PLAIN[hint]
     origin = get_origin(hint)

@@ -36,7 +36,7 @@ class FaultyWorld(World):
         return Context(name="prod", clients=(client,), user=USER, password=Source(SourceKind.PROMPT))
 
 
-Fault = Callable[[FaultyWorld], object]
+type Fault = Callable[[FaultyWorld], object]
 
 
 def healthy() -> FaultyWorld:

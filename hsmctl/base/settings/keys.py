@@ -49,7 +49,7 @@ class SettingType(Enum):
     """There is no such key."""
 
 
-Keys = Mapping[str, SettingType]
+type Keys = Mapping[str, SettingType]
 """The keys that one TOML table allows, each with the type of its value."""
 
 CONTEXT_KEYS: Keys = {

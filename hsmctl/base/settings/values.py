@@ -354,7 +354,7 @@ def _parse_file_source(raw: object, what: str, path: Path) -> Source:
     return Source(SourceKind.FILE, (_parse_path_text(raw, what, path),))
 
 
-_Parser = Callable[[object, str, Path], object]
+type _Parser = Callable[[object, str, Path], object]
 """Checks and converts a value; gets the full name of the key, for errors, and the path of the file."""
 
 PARSERS: Mapping[SettingType, _Parser] = {

@@ -60,7 +60,7 @@ class OperationFinished:
     results: Mapping[str, str] = field(default_factory=dict)
 
 
-Event = OperationStarted | StepStarted | StepProgress | StepDone | OperationFinished
+type Event = OperationStarted | StepStarted | StepProgress | StepDone | OperationFinished
 
 
 class AfterPause(str):

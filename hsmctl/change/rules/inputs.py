@@ -10,7 +10,7 @@ from dataclasses import MISSING, dataclass, fields
 from enum import Enum
 from functools import cache
 from types import NoneType, UnionType
-from typing import Any, Self, get_args, get_origin, get_type_hints
+from typing import Any, Self, TypeAliasType, get_args, get_origin, get_type_hints
 
 from hsmctl.base.errors import Conflict
 
@@ -73,8 +73,11 @@ def _to_text(value: object) -> str:
 
 def _parse_value(kind: Any, name: str, text: str) -> object:  # noqa: ANN401 - an annotation
     """Parse a stored text as a value of the annotation `kind`; `name` is the field's, for the error."""
+    if isinstance(kind, TypeAliasType):
+        return _parse_value(kind.__value__, name, text)
     if isinstance(kind, UnionType):
-        (kind,) = (member for member in get_args(kind) if member is not NoneType)
+        (member,) = (member for member in get_args(kind) if member is not NoneType)
+        return _parse_value(member, name, text)
     if kind is str and isinstance(text, str):
         return text
     try:

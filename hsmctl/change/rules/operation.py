@@ -29,7 +29,7 @@ from hsmctl.change.rules.plan import (
     precondition_from_record,
 )
 
-StepResults = Mapping[str, str]
+type StepResults = Mapping[str, str]
 """Values by name that steps have returned for later steps, such as the id of a new HSM."""
 
 _WAITS_FOR_AWS = (

@@ -23,7 +23,7 @@ from hsmctl.change.rules.plan import Step
 from hsmctl.change.rules.shared_inputs import ClusterAddresses, StepHsm, StepUser
 
 FORMAT = 1
-Record = Mapping[str, Any]
+type Record = Mapping[str, Any]
 
 PASSWORD_ACTIONS = ("create-user", "change-password", "remove-mfa")
 """The steps that set a password, as the journal names them."""

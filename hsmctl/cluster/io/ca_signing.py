@@ -20,7 +20,7 @@ from hsmctl.base.secret import Secret
 
 _CA_VALIDITY = timedelta(days=3652)
 
-_Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+type _Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 
 def create_ca(common_name: str, passphrase: Secret, moment: datetime, *, rsa_key: bool) -> tuple[bytes, bytes]:

@@ -21,9 +21,9 @@ FRESH = timedelta(minutes=5)
 _QUIET_CHANGES = 4
 """In how many minutes of an hour a count may change if the cluster is to count as quiet."""
 
-CountsByMinute = Mapping[datetime, int]
+type CountsByMinute = Mapping[datetime, int]
 """The counts of one HSM, oldest first."""
-Minute = tuple[datetime, Mapping[str, int]]
+type Minute = tuple[datetime, Mapping[str, int]]
 """A minute with the count of each HSM."""
 
 

@@ -88,7 +88,7 @@ class CliExchange:
     mode: CliMode
 
 
-CliListener = Callable[[CliExchange], None]
+type CliListener = Callable[[CliExchange], None]
 """A function that is shown every piece of cloudhsm-cli's output, for example to record it for `doctor`."""
 
 

@@ -33,7 +33,7 @@ from hsmctl.host.io.cli_answers import (
 from hsmctl.host.io.terminal import Terminal
 from hsmctl.host.rules.skipped_hosts import ConnectionLost
 
-Reply = Secret | Callable[[], str]
+type Reply = Secret | Callable[[], str]
 """The answer to a question: a secret, or a function that makes it, such as one that signs a file."""
 
 PASSWORD = "password"  # noqa: S105 - a word of the question

@@ -20,7 +20,7 @@ from hsmctl.host.io.ssh_host import SshHost
 from hsmctl.host.rules.probe import ConnectionFailure
 
 IDLE_SECONDS = 30.0
-Connect = Callable[[], SshHost | ExecHost]
+type Connect = Callable[[], SshHost | ExecHost]
 
 
 class SharedHosts:

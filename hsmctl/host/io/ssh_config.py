@@ -98,7 +98,7 @@ def _invalid_name_error(host: str, name: str) -> UsageError:
     )
 
 
-_Options = Mapping[str, tuple[str, ...]]
+type _Options = Mapping[str, tuple[str, ...]]
 """The values of each keyword; keywords are in lower case."""
 
 

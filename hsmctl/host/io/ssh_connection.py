@@ -111,9 +111,9 @@ BANNER_SECONDS = 10.0
 MAX_HOPS = 5
 """The host itself and up to four jump hosts."""
 
-_Route = tuple[SshSettings, ...]
+type _Route = tuple[SshSettings, ...]
 """All hops in order; the last one is the host itself."""
-_Socket = socket.socket | paramiko.Channel
+type _Socket = socket.socket | paramiko.Channel
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-MemberPath = tuple[str, ...]
+type MemberPath = tuple[str, ...]
 """The names that lead to a value; `ITEM` stands for every element of a list."""
 
 ITEM = "[]"

@@ -179,7 +179,7 @@ def approvers(users: Sequence[HsmUser]) -> tuple[str, ...]:
     return tuple(user.name for user in users if user.approves)
 
 
-QuorumValues = Mapping[str, int | None]
+type QuorumValues = Mapping[str, int | None]
 """Approvals needed for each service: 0 if its quorum is off, None if HSMs disagree."""
 
 

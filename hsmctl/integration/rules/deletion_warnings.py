@@ -40,7 +40,7 @@ _RISKY_ACTIONS = (
     ClusterAction.DELETE_CLUSTER,
     BackupAction.DELETE_BACKUP,
 )
-_Record = Mapping[str, Any]
+type _Record = Mapping[str, Any]
 
 
 def journal_fields(integration: Integration) -> dict[str, object]:

@@ -67,8 +67,8 @@ class EditedFile:
     content: str = field(repr=False)
 
 
-FilePart = OwnFile | MarkedBlock
-FileChanges = Mapping[str, OwnFile | EditedFile | None]
+type FilePart = OwnFile | MarkedBlock
+type FileChanges = Mapping[str, OwnFile | EditedFile | None]
 """What to write by path; None deletes the file."""
 
 

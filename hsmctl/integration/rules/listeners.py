@@ -22,7 +22,7 @@ MAX_DEPTH = 20
 _NOT_TCP = re.compile(r"/|(unix|abnsz?|fd|sockpair|uxst|uxdg|udp[46]?|quic[46]|dgram\+\w+)@")
 _SETENV = re.compile(r"""^[ \t]*(?:pre)?setenv[ \t]+(\w+)[ \t]+["']?([^\s"']+)""", re.MULTILINE)
 _ELEMENT = re.compile(r"""<(Server|Connector)\b((?:"[^"]*"|'[^']*'|[^>"'])*)>""")
-ReadFiles = Callable[[str], Mapping[str, str]]
+type ReadFiles = Callable[[str], Mapping[str, str]]
 """A function that returns the text of each file that a glob pattern matches, in the order servers read them."""
 
 

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
     from hsmctl.host.io.cli_session import CliSession
 
-AdminAction = Callable[["CliSession", Approval | None], None]
+type AdminAction = Callable[[CliSession, Approval | None], None]
 """The work to do in an admin's session. It gets the session, and the quorum approval if there is one."""
 
 

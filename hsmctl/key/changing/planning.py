@@ -35,7 +35,7 @@ from hsmctl.token.token_opener import permanent_identity
 _logger = logging.getLogger(__name__)
 
 
-ChooseKeys = Callable[[Sequence[Key]], Sequence[Key]]
+type ChooseKeys = Callable[[Sequence[Key]], Sequence[Key]]
 """A function that selects the keys to change from the objects that were found on a token."""
 
 

@@ -40,7 +40,7 @@ bundle_option = click.option(
 pair_option = click.option("--pair", is_flag=True, help="Include the other half of each key pair.")
 
 
-TwinChoice = Callable[[KeyName, Sequence[Key]], Key | None]
+type TwinChoice = Callable[[KeyName, Sequence[Key]], Key | None]
 """Returns which of several indistinguishable keys a name means; None if the command cannot tell them apart."""
 
 

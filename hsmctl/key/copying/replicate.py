@@ -92,7 +92,7 @@ class Replication(Inputs):
     """The operator's reason for replicating to only the connected HSMs of the clone."""
 
 
-_ReadKeys = Callable[["CliSession", str], Sequence[ReportedKey]]
+type _ReadKeys = Callable[[CliSession, str], Sequence[ReportedKey]]
 """Reads keys in a session of the cluster with this id."""
 
 

@@ -19,7 +19,7 @@ from hsmctl.key.io.subjects import subject_difference
 
 _LIMITS = (x509.NameConstraints, x509.ExtendedKeyUsage, x509.PolicyConstraints, x509.InhibitAnyPolicy)
 """The extensions that restrict what a CA can vouch for."""
-CaLimits = Mapping[x509.ObjectIdentifier, tuple[x509.ExtensionType, bool]]
+type CaLimits = Mapping[x509.ObjectIdentifier, tuple[x509.ExtensionType, bool]]
 """Extensions by their OID, each with whether it is critical."""
 
 

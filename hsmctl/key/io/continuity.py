@@ -28,9 +28,9 @@ from hsmctl.key.io.subjects import subject_difference
 from hsmctl.key.rules.ca_keys import sounds_like_ca
 from hsmctl.key.rules.issuing import CertificateProfile
 
-_Certificates = Sequence[x509.Certificate]
-_Path = tuple[x509.Certificate, ...]
-_Purpose = x509.ObjectIdentifier | None
+type _Certificates = Sequence[x509.Certificate]
+type _Path = tuple[x509.Certificate, ...]
+type _Purpose = x509.ObjectIdentifier | None
 
 
 class BreakKind(Enum):

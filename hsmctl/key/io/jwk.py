@@ -28,7 +28,7 @@ from hsmctl.token.io.ecdsa import elliptic_curve
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_purpose import Purpose
 
-_Pair = (
+type _Pair = (
     tuple[type[ed25519.Ed25519PrivateKey], type[ed25519.Ed25519PublicKey]]
     | tuple[type[x25519.X25519PrivateKey], type[x25519.X25519PublicKey]]
 )

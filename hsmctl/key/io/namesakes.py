@@ -17,7 +17,7 @@ from hsmctl.key.io.certificates import is_authority
 from hsmctl.key.io.chains import has_same_key, paths_of
 from hsmctl.key.io.continuity import acts_as_ca
 
-_Certificates = Sequence[x509.Certificate]
+type _Certificates = Sequence[x509.Certificate]
 
 
 class Namesakes(NamedTuple):

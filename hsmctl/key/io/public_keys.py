@@ -22,7 +22,7 @@ from hsmctl.token.rules.mechanism import Mechanism
 
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519PublicKey | x25519.X25519PublicKey
 
-Values = dict[str, bool | int | bytes]
+type Values = dict[str, bool | int | bytes]
 """PKCS#11 attributes by name."""
 
 _RSA = 0x00

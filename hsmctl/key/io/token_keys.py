@@ -101,7 +101,7 @@ class _EdwardsKey(_SignOnlyKey, ed25519.Ed25519PrivateKey):
         return self._sign(bytes(data), "eddsa", "")
 
 
-SigningKeyOnToken = _RsaKey | _EcKey | _EdwardsKey
+type SigningKeyOnToken = _RsaKey | _EcKey | _EdwardsKey
 
 
 def signature_hash(key: SigningKeyOnToken, name: str = "") -> Any:  # noqa: ANN401 - cryptography's union has no name

@@ -16,7 +16,7 @@ from hsmctl.token.rules.key_pairs import may_share_label
 from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, Purpose, possible_uses
 from hsmctl.token.rules.transport_name import PREFIX
 
-RuleCheckResult = Broken | Doubt | None
+type RuleCheckResult = Broken | Doubt | None
 """The result of checking one key: a violation, a doubt, or None if the key passes."""
 
 SECRET_CLASSES = frozenset({ObjectClass.PRIVATE, ObjectClass.SECRET})

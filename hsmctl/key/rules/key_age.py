@@ -57,7 +57,7 @@ class KeyOrigin:
     """True if the key came to the token at that time."""
 
 
-KeyOrigins = Mapping[Identity, KeyOrigin]
+type KeyOrigins = Mapping[Identity, KeyOrigin]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -25,7 +25,7 @@ from hsmctl.token.rules.key_name import ambiguous_labels
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 
 _EXTRACTION_RULES = ("KY-01", "KY-03")
-_Outcome = tuple[Rule, Key, Broken | Doubt]
+type _Outcome = tuple[Rule, Key, Broken | Doubt]
 _NOT_SELECTED_DOUBT = Doubt("the rule was not selected", Command("key lint", cluster=SAME_CLUSTER))
 
 

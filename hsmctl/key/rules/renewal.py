@@ -17,7 +17,7 @@ from hsmctl.token.rules.stored_certificate import certified_fingerprint
 
 RENAME_RECORD = "key-renamed"
 _FILE = Blank("FILE")
-_Renames = Sequence[Mapping[str, Any]]
+type _Renames = Sequence[Mapping[str, Any]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,7 +13,7 @@ from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.key.rules.lost_uses import QUORUM_STOPS
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
 
-Reports = Mapping[Identity, Sequence[ReportedKey]]
+type Reports = Mapping[Identity, Sequence[ReportedKey]]
 """The reports of cloudhsm-cli, by the class, id and label of their keys."""
 FEW = 2
 """Default maximum number of other users that a key may be shared with."""

@@ -51,7 +51,7 @@ class SubnetPlace(NamedTuple):
     ipv6: bool = False
 
 
-FindSubnets = Callable[[str, Collection[str]], Mapping[str, SubnetPlace]]
+type FindSubnets = Callable[[str, Collection[str]], Mapping[str, SubnetPlace]]
 """Takes a region and subnet ids, and returns those of the subnets that exist in the emulated EC2."""
 
 
@@ -121,7 +121,7 @@ class ServiceContext:
         return f"arn:aws:cloudhsm:{self.region.name}:{self.vpc.account_id}:backup/{backup_id}"
 
 
-Operation = Callable[[ServiceContext, Members], Members]
+type Operation = Callable[[ServiceContext, Members], Members]
 """An operation: takes the members of the request, returns those of the answer, both as in the service model."""
 
 

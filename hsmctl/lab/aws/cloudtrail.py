@@ -24,7 +24,7 @@ from hsmctl.lab.aws.json_model import JsonModel
 from hsmctl.lab.aws.moto_journal import is_write_request
 from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 
-Record = dict[str, Any]
+type Record = dict[str, Any]
 """One event in the format of CloudTrail's log files."""
 
 _SERVICE_ROLE = "AWSServiceRoleForCloudHSM"

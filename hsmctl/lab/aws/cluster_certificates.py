@@ -32,7 +32,7 @@ _DIGESTS = ("sha224", "sha256", "sha384", "sha512")
 _MAX_CHAIN_LENGTH = 4
 _MAX_CHAIN_BYTES = 16 * 1024
 
-_Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+type _Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,7 +15,7 @@ from hsmctl.lab.aws.protocol import AwsError
 from hsmctl.lab.network.vpc import Document, Row
 from hsmctl.net.rules.aws_query import NetworkKind
 
-Answer = dict[str, Any]
+type Answer = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,7 +30,7 @@ class DescribeRequest:
     """Requested values, by the name of the filter."""
 
 
-Describe = Callable[[Document, DescribeRequest], Answer]
+type Describe = Callable[[Document, DescribeRequest], Answer]
 
 
 def _section_operation(kind: NetworkKind, *path: str) -> Describe:

@@ -19,7 +19,7 @@ _VPC_PREFIX_LENGTH = 18
 _GROUP_PREFIX = "cloudhsm-cluster-"
 _INTERFACE_PREFIX = "CloudHSM "
 
-Clusters = Callable[[], Sequence[ClusterRecord]]
+type Clusters = Callable[[], Sequence[ClusterRecord]]
 """A function that returns the current clusters of the lab's region."""
 
 

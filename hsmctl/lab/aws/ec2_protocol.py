@@ -28,7 +28,7 @@ _FILTER_NAME = re.compile(r"Filter\.(\d+)\.Name")
 _FILTER_VALUE = re.compile(r"Filter\.(\d+)\.Value\.\d+")
 _LISTED_ID = re.compile(r"(\w+Id)\.\d+")
 
-Form = Mapping[str, str]
+type Form = Mapping[str, str]
 
 
 def parse_form(body: bytes) -> Form:

@@ -41,7 +41,7 @@ CONTROL = "/_hsmctl/"
 CONTROL_HEADER = "X-Hsmctl-Token"
 """The header with the control token."""
 
-ControlCall = Callable[[Mapping[str, Any]], Mapping[str, Any]]
+type ControlCall = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 """Handles a control call: takes and returns a JSON object; an HsmctlError is sent to the caller."""
 
 _log = logging.getLogger(__name__)

@@ -19,7 +19,7 @@ import botocore
 
 from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 
-Members = Mapping[str, Any]
+type Members = Mapping[str, Any]
 """The members of a request or answer, by name."""
 
 _BOTOCORE_DATA = Path(botocore.__file__).parent / "data"

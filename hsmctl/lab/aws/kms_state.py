@@ -17,7 +17,7 @@ from hsmctl.lab.aws.kms_session import ClusterSession
 from hsmctl.lab.aws.protocol import AwsError
 from hsmctl.lab.folder import write_private
 
-Entry = dict[str, Any]
+type Entry = dict[str, Any]
 """The record of a key store, as in DescribeCustomKeyStores, or of a key, as in DescribeKey."""
 DAY = 86_400
 
@@ -87,7 +87,7 @@ class KmsState:
         return f"arn:aws:kms:{self.lab.region}:{self.lab.account_id}:{resource}"
 
 
-KeyOperation = Callable[[KmsState, Entry, Members], Members]
+type KeyOperation = Callable[[KmsState, Entry, Members], Members]
 """An operation on one key. It takes the state, the key and the request, and returns the answer or raises AwsError."""
 
 

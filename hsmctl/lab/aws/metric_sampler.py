@@ -20,7 +20,7 @@ _PARALLEL_MEASUREMENTS = 8
 _GAP_ONE_IN = 5
 """Under the fault `metrics-gaps`, one minute in this many has no values."""
 
-Counts = Callable[[str], Mapping[str, Any] | None]
+type Counts = Callable[[str], Mapping[str, Any] | None]
 """Takes an HSM's id and returns its number of `objects`, `session_keys` and `sessions`, and its `users`; None if the
 HSM does not answer."""
 

@@ -25,7 +25,7 @@ _ACCOUNT_HEADER = "HTTP_X_MOTO_ACCOUNT_ID"
 
 _log = logging.getLogger(__name__)
 
-Preparation = Callable[[str], None]
+type Preparation = Callable[[str], None]
 """Copies the lab's own state, such as its VPC, into one service of moto before a request. It takes the request's
 region, which is empty when all services are prepared in advance."""
 

@@ -12,8 +12,8 @@ from typing import Any
 from hsmctl.lab.aws.protocol import AwsError
 from hsmctl.lab.network.vpc import Document, Row
 
-Parameters = Mapping[str, Any]
-Edit = Callable[[Document, Parameters], Row]
+type Parameters = Mapping[str, Any]
+type Edit = Callable[[Document, Parameters], Row]
 """Changes the document, and returns the members of the answer."""
 
 _ROUTE_TARGETS = {

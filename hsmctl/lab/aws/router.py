@@ -13,10 +13,10 @@ from typing import Protocol
 
 from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse, AwsService, not_implemented
 
-Gap = Callable[[AwsRequest], AwsResponse]
+type Gap = Callable[[AwsRequest], AwsResponse]
 """Answers one operation that moto lacks or answers wrongly; raises AwsError to refuse."""
 
-Before = Callable[[str, str, str], None]
+type Before = Callable[[str, str, str], None]
 """Called with service, operation and region before each request; may raise AwsError instead of an answer."""
 
 
@@ -28,7 +28,7 @@ class Rest(AwsService, Protocol):
         ...
 
 
-After = Callable[[AwsRequest, "AwsResponse | AwsError"], None]
+type After = Callable[[AwsRequest, AwsResponse | AwsError], None]
 """Called with each request and its answer or error."""
 
 

@@ -8,7 +8,7 @@ as JSON. The exit codes and the choice of stream are UNCONFIRMED: not verified a
 import json
 from typing import TextIO
 
-Data = object
+type Data = object
 """The `data` of an answer: any JSON value."""
 
 

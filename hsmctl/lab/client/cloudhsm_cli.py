@@ -47,7 +47,7 @@ _PANIC = (
     "note: run with `RUST_BACKTRACE=1` environment variable to display a backtrace\n"
 )
 
-Handler = Callable[[ToolSession, ParsedCommand], Data]
+type Handler = Callable[[ToolSession, ParsedCommand], Data]
 
 HANDLERS: Mapping[str, Handler] = {
     "cluster activate": user_commands.activate,

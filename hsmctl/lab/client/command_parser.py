@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from hsmctl.lab.client.command_table import COMMANDS, CliCommandSpec, CliOptionSpec, Takes
 
-Values = Mapping[str, str | list[str] | bool]
+type Values = Mapping[str, str | list[str] | bool]
 """The given options by name: a string for one value, a list for several, and True for an option without a value."""
 
 

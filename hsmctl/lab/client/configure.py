@@ -25,7 +25,7 @@ from hsmctl.lab.client.configuration_file import (
 )
 from hsmctl.lab.folder import keep_new_files_private
 
-Entry = dict[str, Any]
+type Entry = dict[str, Any]
 _MTLS_MEMBERS = {
     "client_cert_hsm_tls_file": "client_cert_hsm_tls_path",
     "client_key_hsm_tls_file": "client_key_hsm_tls_path",

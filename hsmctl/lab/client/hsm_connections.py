@@ -22,9 +22,9 @@ FULL = "full"
 INCONSISTENT = "inconsistent"
 
 
-Dial = Callable[[str, int, SdkClusterEntry, float], HsmConnection]
+type Dial = Callable[[str, int, SdkClusterEntry, float], HsmConnection]
 """Connects to host and port within a time limit in seconds, or raises Disconnected."""
-Arguments = Callable[[HsmConnection], Mapping[str, object]]
+type Arguments = Callable[[HsmConnection], Mapping[str, object]]
 """Returns the arguments of a request for one HSM."""
 
 

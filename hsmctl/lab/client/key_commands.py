@@ -30,12 +30,12 @@ _NAMED_UNAVAILABLE = (
     "The key must be available on at least 2 HSMs before being used"
 )
 _HEX = re.compile("0x([0-9a-f]{2})+")
-KeyEntries = list[Mapping[str, Any]]
+type KeyEntries = list[Mapping[str, Any]]
 """The entries for one key, from each HSM that has it. An entry has the key's `reference`, its `owner`, the users it is
 `shared` with, and its `attributes` by their names in cloudhsm-cli. A "full" entry has all attributes, and `quorum` with
 the approvals to manage and to use the key. Any other has only the label."""
-EntriesByReference = dict[str, KeyEntries]
-Groups = Mapping[str, Sequence[HsmConnection]]
+type EntriesByReference = dict[str, KeyEntries]
+type Groups = Mapping[str, Sequence[HsmConnection]]
 """The HSMs by the digest of their keys."""
 
 

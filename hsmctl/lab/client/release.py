@@ -6,7 +6,7 @@ release does not have yet. A release is a tuple of numbers, such as `(5, 16)`.
 
 from collections.abc import Mapping
 
-Release = tuple[int, ...]
+type Release = tuple[int, ...]
 
 NEWEST = "5.18.1"
 """The release that is emulated unless `lab.json` beside the tool's configuration names another one."""

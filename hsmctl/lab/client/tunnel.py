@@ -22,7 +22,7 @@ from hsmctl.lab.slow_profile import (
 )
 
 _CHUNK_BYTES = 32 * 1024
-_InTransit = SimpleQueue[tuple[float, bytes]]
+type _InTransit = SimpleQueue[tuple[float, bytes]]
 """Chunks with their time of arrival on the monotonic clock; an empty one is the last."""
 
 

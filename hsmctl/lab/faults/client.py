@@ -23,7 +23,7 @@ from hsmctl.lab.hsm.hash_strength import STRICT_HASH_FILE
 
 _UNUSED_HOST_NUMBER = 254
 """The last host number of a subnet, which no HSM gets."""
-Files = Mapping[str, tuple[str, str]]
+type Files = Mapping[str, tuple[str, str]]
 """The text of each file before and after the fault, by its path relative to the client's installation."""
 
 

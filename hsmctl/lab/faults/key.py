@@ -31,7 +31,7 @@ from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.replication import Replicator
 from hsmctl.lab.hsm.softhsm import has_object, object_files, remove_object, write_object
 
-Edit = Mapping[int, Attribute] | None
+type Edit = Mapping[int, Attribute] | None
 """The change of one object: its new attributes, or None if it is deleted."""
 
 _TRUE = b"\xff"

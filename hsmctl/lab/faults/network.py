@@ -14,7 +14,7 @@ from hsmctl.lab.network.address_plan import NetworkPlan, Topology
 from hsmctl.lab.network.vpc import HSM_PORTS, Document, Row
 from hsmctl.net.rules.finding import FindingCode
 
-Edit = Callable[[Document, NetworkPlan, tuple[str, ...]], None]
+type Edit = Callable[[Document, NetworkPlan, tuple[str, ...]], None]
 """Changes a document in place. It also gets the lab's addresses and ids, and the zones whose HSMs are affected.
 `plan.id(prefix, *role)` computes the id that the healthy document gave to a resource, such as a zone's route table.
 `plan.client_cidr` is the client's network, and `plan.vpc_cidr` that of the HSMs."""

@@ -12,7 +12,7 @@ from hsmctl.lab.faults.fault import ActiveFaults, Family, Fault
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.policy import Enforcement, Policies, PolicyAnchor, policies_from
 
-Put = Callable[[str, Policies], None]
+type Put = Callable[[str, Policies], None]
 """Replaces the policies of the HSM with this id."""
 
 

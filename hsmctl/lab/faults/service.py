@@ -17,9 +17,9 @@ from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.faults.fault import HSM_FAILURES, ActiveFaults, Fault
 from hsmctl.lab.hsm_processes import HsmPlace
 
-Run = Callable[[Operation, Members], Members]
+type Run = Callable[[Operation, Members], Members]
 """Runs an operation of the emulated service in the lab's region."""
-ReplaceHsm = Callable[[str, HsmPlace, str], None]
+type ReplaceHsm = Callable[[str, HsmPlace, str], None]
 """Replaces the process of the first id's HSM by a new one, with the users and keys of the last id's HSM or backup."""
 
 

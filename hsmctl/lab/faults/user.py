@@ -18,7 +18,7 @@ from hsmctl.lab.faults.fault import ActiveFaults, Family, Fault
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.user import MAX_FAILURES, HsmUsers, User, UserRole, user_from, verifier
 
-Put = Callable[[str, str, User | None, int], None]
+type Put = Callable[[str, str, User | None, int], None]
 """Takes an HSM's id, a user's name, the user and a position, and stores the user there; None removes the user."""
 
 

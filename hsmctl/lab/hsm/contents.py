@@ -26,9 +26,9 @@ _FILE_SECONDS = 0.0005
 
 _log = logging.getLogger(__name__)
 
-Running = Callable[[str], NodeProcess | None]
+type Running = Callable[[str], NodeProcess | None]
 """Returns the running process of the HSM with this id, or None."""
-UndoKeyFaults = Callable[[str, Path], None]
+type UndoKeyFaults = Callable[[str, Path], None]
 """Undoes the effects of key faults in a copy of an HSM's tokens."""
 
 

@@ -34,7 +34,7 @@ from hsmctl.lab.hsm.object_file import (
     StoredObject,
 )
 
-Attributes = Mapping[str, str | int | bool]
+type Attributes = Mapping[str, str | int | bool]
 
 CLASSES = {CKO_PUBLIC_KEY: "public-key", CKO_PRIVATE_KEY: "private-key", CKO_SECRET_KEY: "secret-key"}
 TYPES = {CKK_RSA: "rsa", CKK_EC: "ec", 0x10: "generic-secret", 0x15: "des3", 0x1F: "aes"}

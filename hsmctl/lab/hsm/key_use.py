@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
     from cryptography.hazmat.primitives.hashes import HashAlgorithm
 
-Arguments = Mapping[str, Any]
+type Arguments = Mapping[str, Any]
 """The arguments of a request, besides its `action`. `algorithm` is cloudhsm-cli's name, such as `ecdsa` or
 `aes-no-pad`. `data` is the message or the wrapped key, and `signature` the signature to verify, both in base64.
 Signatures also have `hash`, `is_digest` and, for PSS, the `salt` length. AES-GCM has `aad` in hex and `tag_bits`.

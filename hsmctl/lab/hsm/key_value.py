@@ -38,7 +38,7 @@ from hsmctl.lab.hsm.offered import CURVES
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-Values = Mapping[int, bytes]
+type Values = Mapping[int, bytes]
 """Decrypted byte strings, by attribute."""
 
 _CKA_PRIMES = range(0x124, 0x129)

@@ -19,7 +19,7 @@ UNAVAILABLE = WORD(-1).value
 """CK_UNAVAILABLE_INFORMATION."""
 YES = b"\1"
 NO = b"\0"
-Template = Mapping[int, bytes]
+type Template = Mapping[int, bytes]
 """Values by CKA_*."""
 
 _BUFFER_BYTES = 8192

@@ -308,7 +308,7 @@ def _no_check(_: Mapping[str, Any]) -> None:
     """Accept all arguments."""
 
 
-_Check = Callable[[Mapping[str, Any]], None]
+type _Check = Callable[[Mapping[str, Any]], None]
 """Raises Refused for arguments that CloudHSM does not accept."""
 _CREATING = ("generate", "create", "unwrap", "derive")
 _DESTROYING = ("destroy",)

@@ -33,7 +33,7 @@ from hsmctl.lab.hsm.user import HsmUsers
 REPLICATION_SECONDS = 2.0
 """The longest that the reply to a client's request waits for its changes to reach the other HSMs."""
 
-SendEvent = Callable[[Mapping[str, object]], None]
+type SendEvent = Callable[[Mapping[str, object]], None]
 """Sends a message to the supervisor."""
 
 

@@ -18,7 +18,7 @@ from typing import IO, Any
 
 from hsmctl.base.errors import Unreachable
 
-Event = Mapping[str, Any]
+type Event = Mapping[str, Any]
 
 _log = logging.getLogger(__name__)
 

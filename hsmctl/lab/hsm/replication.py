@@ -62,11 +62,11 @@ class Delivery(Enum):
     """All HSMs have it."""
 
 
-Done = Callable[[Delivery], None]
+type Done = Callable[[Delivery], None]
 """Called when a change has to wait, and when it is settled."""
-Folders = Callable[[str], NodeFolder]
+type Folders = Callable[[str], NodeFolder]
 """Returns the folder of an HSM."""
-Siblings = Callable[[str], Sequence[str]]
+type Siblings = Callable[[str], Sequence[str]]
 """Returns the other HSMs of the same cluster that have tokens."""
 
 

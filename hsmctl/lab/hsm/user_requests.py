@@ -26,13 +26,13 @@ from hsmctl.lab.hsm.policy import ProtectedService
 from hsmctl.lab.hsm.quorum import NUMBER_BYTES, check_challenge
 from hsmctl.lab.hsm.user import User, UserRole, user_from
 
-Arguments = Mapping[str, Any]
-Answer = Mapping[str, object]
+type Arguments = Mapping[str, Any]
+type Answer = Mapping[str, object]
 _SAME_KEY_REQUIRED = "Quorum and MFA have to use the same key"
 
 
-Handler = Callable[[Administration, ClientLogin, Arguments], Answer]
-Operation = tuple[frozenset[UserRole], Handler]
+type Handler = Callable[[Administration, ClientLogin, Arguments], Answer]
+type Operation = tuple[frozenset[UserRole], Handler]
 """The roles that may run it (empty: no login needed), and its handler."""
 
 

@@ -7,7 +7,7 @@ address.
 from ipaddress import IPv6Address
 from typing import Any
 
-Row = dict[str, Any]
+type Row = dict[str, Any]
 
 
 def ipv6(ipv4: str) -> str:

@@ -11,10 +11,10 @@ from typing import Any
 from hsmctl.lab.network.address_plan import HsmInterface, NetworkPlan, Topology, zone_id
 from hsmctl.lab.network.dual_stack import ipv6_block
 
-Row = dict[str, Any]
+type Row = dict[str, Any]
 """One object in the answer of a describe operation."""
 
-Document = dict[str, Any]
+type Document = dict[str, Any]
 """Rows by section, or by section and the id they belong to; `net.rules.aws_query.NetworkKind` names the sections."""
 
 EVERYWHERE = "0.0.0.0/0"

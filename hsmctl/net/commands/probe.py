@@ -267,7 +267,7 @@ PROBE: View[NetProbed] = View(
 )
 
 
-_PairKey = tuple[str, str, int, int]
+type _PairKey = tuple[str, str, int, int]
 """Client, HSM, port and address family."""
 
 

@@ -13,10 +13,10 @@ from typing import Any
 
 from hsmctl.net.rules.aws_query import NetworkKind, SelectBy
 
-Request = Mapping[str, Any]
+type Request = Mapping[str, Any]
 """The parameters of one call."""
 
-MakeRequests = Callable[[Sequence[str]], Iterator[Request]]
+type MakeRequests = Callable[[Sequence[str]], Iterator[Request]]
 """A function that turns filter values, such as ids, into the parameters of one or more calls."""
 
 MAX_VALUES = 200

@@ -19,7 +19,7 @@ from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, NetSeverity, aws_command, make_finding
 from hsmctl.net.rules.json_row import Row, incomplete_row_error
 
-PortRange = tuple[int, int]
+type PortRange = tuple[int, int]
 """The first and the last port."""
 
 LAST_RULE = 32767

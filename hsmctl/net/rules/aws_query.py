@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
 
-JsonObject = Mapping[str, object]
+type JsonObject = Mapping[str, object]
 """One resource from a describe_* response, as parsed JSON."""
 
 

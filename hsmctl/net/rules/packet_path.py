@@ -37,7 +37,7 @@ class PacketFlow(NamedTuple):
     """Whether a public NAT gateway counts as a dead end, because the way through it was found blocked."""
 
 
-CheckedHop = tuple[Hop, tuple[NetFinding, ...]]
+type CheckedHop = tuple[Hop, tuple[NetFinding, ...]]
 """A hop and its findings."""
 
 

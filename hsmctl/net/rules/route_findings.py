@@ -29,7 +29,7 @@ from hsmctl.net.rules.route import Route, RouteChoice, RouteTable, TargetKind, c
 from hsmctl.net.rules.security_group import GroupReferences
 from hsmctl.net.rules.served_ranges import Serves
 
-RouteTarget = tuple[str, str]
+type RouteTarget = tuple[str, str]
 """The option and the id that name a route's target in `aws ec2 create-route`."""
 
 _PRIVATE_TARGETS = frozenset({TargetKind.PEERING, TargetKind.TRANSIT_GATEWAY, TargetKind.VPN_GATEWAY})

@@ -20,7 +20,7 @@ from hsmctl.net.rules.group_fixes import GroupFix, inbound_rule_fix, outbound_ru
 from hsmctl.net.rules.json_row import Row, incomplete_row_error
 from hsmctl.net.rules.missing_data import not_read_finding
 
-PrefixLists = Mapping[str, tuple[Cidr, ...]]
+type PrefixLists = Mapping[str, tuple[Cidr, ...]]
 """The entries of each managed prefix list that could be read."""
 
 

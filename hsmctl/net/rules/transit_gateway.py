@@ -165,7 +165,7 @@ class TransitRoute:
         )
 
 
-TransitTable = PrefixMap[TransitRoute]
+type TransitTable = PrefixMap[TransitRoute]
 
 
 def read_table(rows: Iterable[Row], lists: PrefixLists) -> TransitTable:

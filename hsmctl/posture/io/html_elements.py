@@ -4,7 +4,7 @@ from xml.etree.ElementTree import Element, SubElement, tostring
 
 from hsmctl.base.text_format import printable
 
-Child = Element | str | None
+type Child = Element | str | None
 """The content of an element: another element, text, or None, which is left out."""
 
 

@@ -25,7 +25,7 @@ _PAGE_SIZE = 1000
 _JUST_NOW = timedelta(minutes=5)
 """The age up to which a credential report counts as current, so that findings do not mention its time."""
 
-Policies = Mapping[str, tuple[PolicyStatement, ...]]
+type Policies = Mapping[str, tuple[PolicyStatement, ...]]
 """The statements of each managed policy, by its ARN."""
 
 

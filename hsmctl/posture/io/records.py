@@ -28,7 +28,7 @@ from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, MetricAlarm,
 _LOG_GROUP_PREFIX = "/aws/cloudhsm/"
 _SILENT_SERVICES = ("automate", "autoscaling", "ec2", "firehose", "logs", "swf")
 """The services whose alarm actions and event targets act or store, and notify nobody."""
-_Row = Mapping[str, Any]
+type _Row = Mapping[str, Any]
 
 
 class AwsAccountRecords(Service):

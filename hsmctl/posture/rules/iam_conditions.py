@@ -24,7 +24,7 @@ class CallerValue(Enum):
     FREELY = "freely"
 
 
-Context = Mapping[str, str | CallerValue | None]
+type Context = Mapping[str, str | CallerValue | None]
 """The values of a request's condition keys, by the key in lower case; None if the request lacks the key. An entry
 `PREFIX/` or `PREFIX:` applies to all other keys that begin with it. The value of any other key is unknown."""
 

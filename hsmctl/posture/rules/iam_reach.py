@@ -23,7 +23,7 @@ from hsmctl.posture.rules.iam_conditions import matches_wildcards
 from hsmctl.posture.rules.iam_trust import ALLOW_EVERYTHING, ASSUME, Trust, as_resource, trusted_principals
 from hsmctl.posture.rules.identity import PolicyStatement, Principal
 
-Resources = Callable[[Evaluator, Principal, str], Iterable[Resource]]
+type Resources = Callable[[Evaluator, Principal, str], Iterable[Resource]]
 """A function that returns the resources that must be protected from a principal's action."""
 
 _ROLE_PASSING = "iam:PassRole"

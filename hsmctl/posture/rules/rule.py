@@ -12,7 +12,7 @@ from typing import Any
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.posture.rules.observation import PostureFinding
 
-RuleFunction = Callable[[Any, Any], Iterator[PostureFinding]]
+type RuleFunction = Callable[[Any, Any], Iterator[PostureFinding]]
 """Gets the value of the fact that the rule `needs`, and all facts of the cluster or account. Yields the findings."""
 
 

@@ -88,7 +88,7 @@ def snapshot_of(account: AccountFacts, clusters: Sequence[ClusterFacts]) -> Post
     )
 
 
-_RawObjects = Iterator[tuple[ObjectKind, str, Mapping[str, object]]]
+type _RawObjects = Iterator[tuple[ObjectKind, str, Mapping[str, object]]]
 """The kind, name and values of each object, before the values are converted to text."""
 
 

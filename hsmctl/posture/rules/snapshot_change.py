@@ -13,7 +13,7 @@ from hsmctl.base.text_format import list_names
 from hsmctl.posture.rules.snapshot import WATCHED_ACTIONS, PostureSnapshot, UnreadKind
 from hsmctl.posture.rules.snapshot_kinds import KINDS, ChangeWord, KindScope, ObjectKind, SnapshotObject, declaration_of
 
-_ObjectIndex = dict[tuple[str, str, str], SnapshotObject]
+type _ObjectIndex = dict[tuple[str, str, str], SnapshotObject]
 """Objects by their kind, scope and name."""
 _ORDINARY_BACKUP = {"state": "ready", "never expires": "no"}
 """The values with which every backup begins. A snapshot has no object for such a backup."""

@@ -23,7 +23,7 @@ _URGENT_DAYS = 30
 _SOON_DAYS = 90
 _FAR_DAYS = 730
 
-Days = Mapping[int, float]
+type Days = Mapping[int, float]
 """The highest value of each day, by the day's ordinal number."""
 
 

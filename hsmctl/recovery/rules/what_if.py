@@ -23,7 +23,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.token.rules.replica import Reading
 
-KeyFacts = ClusterEvidence | tuple[Reading, ...]
+type KeyFacts = ClusterEvidence | tuple[Reading, ...]
 """What is known about the keys: a real cluster's counts and coverage, or the key list of each emulated HSM."""
 
 

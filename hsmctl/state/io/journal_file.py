@@ -29,7 +29,7 @@ from hsmctl.change.rules.summary import JournalSummary
 from hsmctl.state.io.journal_lines import DAMAGE_ACCEPTED, VERSION, line_digest, open_journal, parse_line
 from hsmctl.state.io.journal_summary_file import JournalSummaryFile
 
-_Line = bytes
+type _Line = bytes
 
 
 class FileJournal:

@@ -23,8 +23,8 @@ from hsmctl.status.rules.recordings import (
     UNCHECKED,
 )
 
-_Json = dict[str, Any]
-_Words = Mapping[int, tuple[str, str]]
+type _Json = dict[str, Any]
+type _Words = Mapping[int, tuple[str, str]]
 """The word and the colour for each value."""
 _DATA_SOURCE = {"type": "prometheus", "uid": "${datasource}"}
 _REGIONS = 'context=~"$context",region=~"$region"'

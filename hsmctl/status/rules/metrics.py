@@ -90,7 +90,7 @@ class MetricsCollection:
     """Collections in which no region could be read."""
 
 
-Series = tuple[Mapping[str, str], float]
+type Series = tuple[Mapping[str, str], float]
 """Labels and value."""
 
 

@@ -33,7 +33,7 @@ class Skipped:
     why: str
 
 
-ClusterOutcome = SyncResult | Skipped | HsmctlError
+type ClusterOutcome = SyncResult | Skipped | HsmctlError
 
 
 class AllClusterChecks(Service):

@@ -90,7 +90,7 @@ _logger = logging.getLogger(__name__)
 _PART_FOR_HSMS = 2 / 3
 """The share of the time limit for `--via each-hsm`; the rest is kept for the evidence."""
 
-Progress = tuple[Replica, ...] | Reading | Report
+type Progress = tuple[Replica, ...] | Reading | Report
 """What a comparison reports while it runs: its replicas, the first reading of each, and then its report."""
 
 

@@ -41,7 +41,7 @@ class NodeAddress:
     port: int
 
 
-TokenAddress = ModuleAddress | RemoteAddress | NodeAddress
+type TokenAddress = ModuleAddress | RemoteAddress | NodeAddress
 _TOKEN_ATTRIBUTES: Mapping[str, str] = {"token": "label", "serial": "serial", "slot": "slot"}
 
 

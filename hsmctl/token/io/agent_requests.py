@@ -37,9 +37,9 @@ from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.key_pairs import narrowing_attributes
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism, MechanismInfo, Speed, TokenFacts, Tried
 
-Ask = Callable[[str, Mapping[str, object]], Mapping[str, Any]]
+type Ask = Callable[[str, Mapping[str, object]], Mapping[str, Any]]
 """Sends a request, given the operation's name and its arguments, and returns the single reply."""
-ReadKeys = Callable[[Mapping[str, Any]], tuple[Key, ...]]
+type ReadKeys = Callable[[Mapping[str, Any]], tuple[Key, ...]]
 """Reads the keys that a reply lists."""
 
 

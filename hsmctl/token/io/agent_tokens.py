@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from hsmctl.token.io.remote_agent import Hosts
 
 _logger = logging.getLogger(__name__)
-LoginGate = Callable[[Replica, Login, float], AbstractContextManager[None]]
+type LoginGate = Callable[[Replica, Login, float], AbstractContextManager[None]]
 """Returns a context manager that wraps each login. It may delay or refuse the login, and sees its outcome. The float is
 the deadline."""
 
@@ -73,7 +73,7 @@ class StartedLibrary(NamedTuple):
     """The label, serial or slot of the library's token to log in to."""
 
 
-StartLibrary = Callable[[LibrarySetup, ExitStack], StartedLibrary]
+type StartLibrary = Callable[[LibrarySetup, ExitStack], StartedLibrary]
 """Starts a library, which is closed with the ExitStack."""
 
 

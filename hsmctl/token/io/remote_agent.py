@@ -84,7 +84,7 @@ class Host(Protocol):
         ...
 
 
-Hosts = Callable[[str, float], Host]
+type Hosts = Callable[[str, float], Host]
 """Connects to the client host with this name before a deadline."""
 
 

@@ -172,7 +172,7 @@ def _is_secret(key: Key) -> bool:
     return key.identity.object_class is ObjectClass.SECRET
 
 
-Piece = Callable[[bytes, Mechanism], bytes]
+type Piece = Callable[[bytes, Mechanism], bytes]
 """Sends one piece of data to the token with a mechanism, and returns the result."""
 
 

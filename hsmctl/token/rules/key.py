@@ -234,7 +234,7 @@ PAIRED = frozenset({KeyKind.RSA, KeyKind.EC, KeyKind.ED25519, KeyKind.X25519, Ke
 """Types that consist of a public and a private key."""
 
 
-Constraints = Mapping[str, str]
+type Constraints = Mapping[str, str]
 """A key's `allowed_mechanisms`, `wrap_template`, `unwrap_template` and `derive_template`, as far as it has them. The
 values are the hex of `agent/key_constraints.py`; an empty one could not be read."""
 

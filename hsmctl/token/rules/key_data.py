@@ -12,14 +12,14 @@ from typing import NamedTuple
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_purpose import Purpose
 
-Value = bool | int | bytes
+type Value = bool | int | bytes
 
 
-Template = Mapping[str, Value]
+type Template = Mapping[str, Value]
 """PKCS#11 attribute names in lower case, without CKA_, and their values."""
 
 
-Sign = Callable[[bytes, str, str], bytes]
+type Sign = Callable[[bytes, str, str], bytes]
 """A function that signs data. It takes the data, an algorithm of `token.rules.algorithms` and a hash, and returns the
 signature as X.509 encodes it."""
 

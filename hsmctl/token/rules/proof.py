@@ -49,12 +49,12 @@ class Certified:
     """Whether it is a CA certificate; True for unreadable certificates."""
 
 
-Certify = Callable[[bytes], Certified]
+type Certify = Callable[[bytes], Certified]
 """A function that reads a DER certificate."""
-Fits = Callable[[str, bytes, bytes, bytes], bool]
+type Fits = Callable[[str, bytes, bytes, bytes], bool]
 """A function that verifies an ECDSA signature. It takes the curve, the public point, the digest, and r and s as PKCS#11
 writes them."""
-Spread = Callable[[Callable[[Inventory], tuple[Key, ...]], Iterable[Inventory]], Iterable[tuple[Key, ...]]]
+type Spread = Callable[[Callable[[Inventory], tuple[Key, ...]], Iterable[Inventory]], Iterable[tuple[Key, ...]]]
 """A function like `map`, which may use threads."""
 
 
@@ -173,7 +173,7 @@ def _is_authority(key: Key, certify: Certify) -> bool:
     return key.proof is not None and key.proof.kind is ProofKind.CERTIFICATE and certify(key.proof.value).authority
 
 
-_Halves = Mapping[tuple[bytes | None, bytes | None], Sequence[bytes]]
+type _Halves = Mapping[tuple[bytes | None, bytes | None], Sequence[bytes]]
 """The public EC points under each of three keys: `(id, label)`, `(id, None)` and `(None, label)`."""
 _MOST_GUESSES = 20
 """The most public keys to try for a private key that cannot be matched with one. Each takes a millisecond."""

@@ -27,9 +27,9 @@ from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.status.rules.facts import ClientReach
 from hsmctl.status.rules.problem import Problem
 
-Answer = ProbeResult | HsmctlError
+type Answer = ProbeResult | HsmctlError
 """The probe's result for an HSM, or why a client host could not try."""
-Answers = Mapping[tuple[str, str], Answer]
+type Answers = Mapping[tuple[str, str], Answer]
 _WORDS = {Mark.BAD: "blocked", Mark.UNREADABLE: "unknown", Mark.PARTIAL: "degraded"}
 _SENTENCES = {
     Mark.BAD: "{} cannot reach {}",

@@ -34,9 +34,9 @@ from hsmctl.status.rules.starting import allow_time_to_activate
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 from hsmctl.status.rules.unfinished import in_change_words
 
-NewerFacts = Mapping[str, Any]
+type NewerFacts = Mapping[str, Any]
 """Values for fields of `Facts`, by name."""
-HostChecks = Mapping[str, Outcome[tuple[ClientFinding, ...]]]
+type HostChecks = Mapping[str, Outcome[tuple[ClientFinding, ...]]]
 """What a check has found, by client host."""
 _NOT_YET_KNOWN = Remedy(suggestion=Fix(says="Checking whether the hold is still needed."))
 _NOT_KNOWN = Remedy(suggestion=Fix(says="Keep the hold: what it protects could not be read."))

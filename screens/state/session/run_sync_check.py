@@ -30,7 +30,7 @@ from hsmctl.token.rules.replica import Reading, Replica
 
 _logger = logging.getLogger(__name__)
 
-Difference = tuple[Identity, str]
+type Difference = tuple[Identity, str]
 """A key, and the name of the replica where it differs."""
 REMEMBERED = timedelta(days=7)
 """Age of the oldest checks that are shown."""

@@ -17,7 +17,7 @@ from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.screens.state.verdicts.problem_screens import is_subject_of, screen_of
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 
-Subject = Callable[[Problem], bool]
+type Subject = Callable[[Problem], bool]
 """A predicate that tells whether a problem is about the thing that gets a sign."""
 NO_FINDING = Mark.REPORTED
 """What a view passes to `sign_of` if it has seen nothing wrong. It is not for drawing."""

@@ -70,7 +70,7 @@ def _extend_to_tokens(column: TableColumn[Cluster]) -> TableColumn[Cluster | Sho
             return _token_cell(column.name, row)
         return column.spans(row)
 
-    return cast("TableColumn[Cluster | ShownToken]", column)._replace(text=text, draw=draw)
+    return cast(TableColumn[Cluster | ShownToken], column)._replace(text=text, draw=draw)
 
 
 def _token_cell(heading: str, token: ShownToken) -> Spans:

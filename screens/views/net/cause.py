@@ -23,7 +23,7 @@ _LAB_NOTE = 'In the lab, first run: eval "$(hsmctl lab env)"'
 _ONLY_LOOKS = "It only shows details."
 _ASK_OWNER = "To repair this, ask the network's owner."
 
-Block = list[Spans]
+type Block = list[Spans]
 
 
 def cause_lines(reachability: Reachability, pair: PairResult, room: Size, *, with_notes: bool = True) -> list[Spans]:

@@ -131,7 +131,7 @@ _STATE_WIDTH = 11
 _NO_BREAK_SPACE = "\N{NO-BREAK SPACE}"
 """Stands between a replica's number and name, so that a line break does not separate them."""
 
-Held = tuple[Key, ...]
+type Held = tuple[Key, ...]
 """The objects that one replica has under a key's identity: none, one, or several duplicates."""
 
 
@@ -253,7 +253,7 @@ _NAME_FROM_WIDTH = 9
 """From this width on, the heading shows the replica's name."""
 
 
-Line = ComparedKey | AgreeingKeys
+type Line = ComparedKey | AgreeingKeys
 """One key, or a group of keys that agree."""
 
 _ABSENT = (Cell.MISSING, Cell.HEALING, Cell.UNREADABLE, None)

@@ -82,7 +82,7 @@ if TYPE_CHECKING:
     from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, HsmCounts
     from hsmctl.sync.rules.replicas.comparison import Report
 
-Row = Compared | sync_matrix.Line
+type Row = Compared | sync_matrix.Line
 _PAST_CHECKS = report_command("history", "list the checks of the last 7 days", "sync", "history", key="h")
 _MATRIX = UiCommand(
     name="matrix",

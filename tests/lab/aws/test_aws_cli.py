@@ -16,7 +16,7 @@ from hsmctl.lab.aws.cloudhsm import OPERATIONS
 
 pytestmark = pytest.mark.extended
 
-Shown = Any
+type Shown = Any
 """Exit code and output of the AWS CLI."""
 
 

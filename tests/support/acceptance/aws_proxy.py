@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, urlsplit
 
-Reply = tuple[int, str, bytes]
+type Reply = tuple[int, str, bytes]
 """The status, the content type and the body."""
 _JSON = "application/x-amz-json-1.1"
 

@@ -19,7 +19,7 @@ from support.forked_runs import CLIENT, KILLED, hsmctl, shell
 from hsmctl.state.rules.certificates import CertificateKind
 from hsmctl.status.rules.problem import Cause, StatusTopic
 
-CauseScene = Callable[[TwoClusters], Follower]
+type CauseScene = Callable[[TwoClusters], Follower]
 """Makes the problem, follows the advice, and asserts what an outsider sees."""
 ROTATED = "Rotated-this-week-7"
 _CLI = CLIENT / "bin/cloudhsm-cli"

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 
-PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+type PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 LIFE = (-1, 3652)
 """Start and end of validity, in days from a moment."""
 

@@ -80,9 +80,9 @@ KINDS = {
     "rsa": Made(("rsa",), private=True),
     "ec": Made(("ec", "--size", "P-256"), private=True),
 }
-Listed = dict[str, set[tuple[str, str | None]]]
+type Listed = dict[str, set[tuple[str, str | None]]]
 """URI and fingerprint of all objects, by token."""
-Run = Callable[[Sequence[str], int, Mapping[str, str]], tuple[int, str, str]]
+type Run = Callable[[Sequence[str], int, Mapping[str, str]], tuple[int, str, str]]
 """Runs hsmctl in a process that kills itself after some calls (0: never); returns exit code, output and errors."""
 
 

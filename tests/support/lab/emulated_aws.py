@@ -33,13 +33,13 @@ from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.audit_log import AuditTrail
 from hsmctl.lab.hsm_processes import HsmPlace, ProcessState
 
-BotoClient = Any
+type BotoClient = Any
 """A boto3 client, whose methods exist at run time only."""
 
 ANYBODY = "cluster-aaaaaaaaaaa"
 """The id of a cluster that does not exist."""
 
-Shown = Any
+type Shown = Any
 """A structure in an answer of boto3."""
 
 ACCOUNT = "123456789012"

@@ -16,7 +16,7 @@ from cryptography.x509.oid import NameOID
 from support.initialization.certificates import LIFE, Issuer, certificate, pem
 
 PORT = 2223
-Serve = Callable[[socket.socket], None]
+type Serve = Callable[[socket.socket], None]
 """What a listener does with a connection."""
 
 

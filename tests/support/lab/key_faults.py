@@ -45,7 +45,7 @@ KINDS = ("key-missing", "key-different", "key-attribute", "key-sole")
 CUT, LATE, MAKER = "replication-cut", "late", 0
 """The fault that affects a newly created key, that key, and the HSM on which it is created."""
 
-Named = Mapping[tuple[str, str], Mapping[str, Cell]]
+type Named = Mapping[tuple[str, str], Mapping[str, Cell]]
 """The findings of a check: by label and class, the replicas that differ and how."""
 
 _CKA_ID, _CKA_CHECK_VALUE, _CKA_EC_PARAMS, _CKA_PUBLIC_EXPONENT = 0x102, 0x090, 0x180, 0x122
@@ -97,7 +97,7 @@ def readings(bends: Sequence[Bend], replicas: Sequence[str]) -> Iterator[Reading
         yield Reading(Replica(name=name), Ok(Inventory(keys=keys, taken_at=now, user="u", total=len(keys))))
 
 
-_State = tuple[int, bool] | None
+type _State = tuple[int, bool] | None
 """The number of a copy's key value (0 is the original) and whether it is extractable; None if it is missing."""
 
 

@@ -16,7 +16,7 @@ from hsmctl.net.rules.finding import FindingCode, NetFinding, PairResult
 
 NAMES = tuple(CASES)
 
-Document = dict[str, Any]
+type Document = dict[str, Any]
 
 
 def scenario(name: str) -> Document:

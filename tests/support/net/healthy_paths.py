@@ -12,7 +12,7 @@ from support.net import inspected_networks as inspected
 from support.net.connectivity import Document, row, scenario
 from support.net.network_rows import ANYWHERE, acl, entry
 
-Break = Callable[[Document], None]
+type Break = Callable[[Document], None]
 _ADDRESSES = {
     "hsm": "10.0.1.10",
     "app": "10.0.11.5",

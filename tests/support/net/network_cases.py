@@ -37,7 +37,7 @@ _LISTS = (
 )
 _MAPS = ("PrefixLists", "TgwRoutes", "TgwPropagations", "VifRoutes", "PeerAssoc")
 
-Make = Callable[[], Row]
+type Make = Callable[[], Row]
 CASES: dict[str, Make] = {}
 
 

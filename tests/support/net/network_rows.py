@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
-Row = dict[str, Any]
+type Row = dict[str, Any]
 REGION = "us-east-1"
 ANYWHERE = "0.0.0.0/0"
 ANYWHERE6 = "::/0"

@@ -20,7 +20,7 @@ from support.world import CLUSTER, HSMS, ZONES
 
 from hsmctl.host.rules.client_check import UNCONFIGURED
 
-Action = str | Callable[[RoutineWorld], object]
+type Action = str | Callable[[RoutineWorld], object]
 """A command line on the laptop, or what something else does."""
 
 

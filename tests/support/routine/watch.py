@@ -130,7 +130,7 @@ class Watch:
         return Ran(len(alarms), "\n".join(alarms), "")
 
 
-Expected = Iterator[dict[str, str]]
+type Expected = Iterator[dict[str, str]]
 """By command line, what it must name; nothing if the cluster has too few HSMs for the fault."""
 
 

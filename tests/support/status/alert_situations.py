@@ -19,7 +19,7 @@ from hsmctl.state.rules.certificates import CertificateKind, CertificateReading,
 from hsmctl.status.io.prometheus import write_file
 from hsmctl.status.rules.metrics import MetricsCollection, families
 
-Change = Callable[[FaultyWorld], object]
+type Change = Callable[[FaultyWorld], object]
 THROTTLED = Unreachable("AWS", "it throttles requests")
 
 

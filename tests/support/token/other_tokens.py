@@ -14,7 +14,7 @@ from support.token.softhsm_token import MODULE
 from support.unavailable import Unavailable
 
 PIN = "98765432"
-Entry = Mapping[str, str | Mapping[str, str]]
+type Entry = Mapping[str, str | Mapping[str, str]]
 
 
 @contextmanager

@@ -13,7 +13,7 @@ from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.state.io.lock_files import FileLocks
 from hsmctl.sync.checking.canary import LABEL
 
-Fly = Callable[..., Ran]
+type Fly = Callable[..., Ran]
 
 
 @pytest.fixture

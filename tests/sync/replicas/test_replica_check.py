@@ -19,7 +19,7 @@ from hsmctl.token.rules.key import Key, Proof, ProofKind
 from hsmctl.token.rules.replica import Replica
 
 NEW = aes("new")
-Story = Mapping[str, Sequence[Sequence[Key] | HsmctlError]]
+type Story = Mapping[str, Sequence[Sequence[Key] | HsmctlError]]
 
 
 class Telling(world.FakeTokens):

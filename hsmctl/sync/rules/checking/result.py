@@ -110,7 +110,7 @@ class ComparisonResult:
         return not (self.report.unreadable or self.report.unread_keys)
 
 
-SyncResult = EvidenceResult | ComparisonResult
+type SyncResult = EvidenceResult | ComparisonResult
 """The result of any sync check. Each of the two kinds has its own JSON schema."""
 
 

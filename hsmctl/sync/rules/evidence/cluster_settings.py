@@ -31,7 +31,7 @@ class SettingKind(StrEnum):
     MTLS = "mTLS"
 
 
-ClusterSettings = Mapping[SettingKind, Mapping[str, str] | None]
+type ClusterSettings = Mapping[SettingKind, Mapping[str, str] | None]
 """The values of one cluster by kind and name; None for a kind that could not be read."""
 
 

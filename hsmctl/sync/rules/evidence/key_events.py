@@ -18,7 +18,7 @@ from hsmctl.host.rules.reported import ReportedKey
 CLOCK_DIFFERENCE = timedelta(minutes=1)
 """How far the clock of an HSM can be from that of this machine."""
 
-_Events = Sequence[tuple[str, AuditEntry]]
+type _Events = Sequence[tuple[str, AuditEntry]]
 """Entries about one key with the HSMs that logged them, oldest first."""
 
 

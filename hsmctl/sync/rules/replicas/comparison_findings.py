@@ -73,7 +73,7 @@ class ListedKey(NamedTuple):
     """Whether every HSM has the key, with the same value and attributes."""
 
 
-ListedKeys = Mapping[Identity, Sequence[ListedKey]]
+type ListedKeys = Mapping[Identity, Sequence[ListedKey]]
 """The keys behind each row, by the row's class, id and label."""
 
 

@@ -18,7 +18,7 @@ from hsmctl.sync.rules.replicas.comparison import Report, build_report
 from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.replica import Inventory
 
-KeyOnReplica = tuple[Identity, int]
+type KeyOnReplica = tuple[Identity, int]
 """A key, and the index of the replica on which it differs."""
 
 

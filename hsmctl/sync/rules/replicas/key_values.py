@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from hsmctl.token.rules.key import Key, ProofKind
 
-Holding = tuple[Key, ...]
+type Holding = tuple[Key, ...]
 """The keys of one replica under one identity; more than one if keys share label and id."""
 
 
