@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime
+from itertools import batched
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command
@@ -79,8 +80,7 @@ class BucketAccess:
 
     def batches(self, keys: Sequence[str]) -> Iterator[dict[str, BucketObject]]:
         """Read objects in parallel, and yield those that exist, in batches that follow the order of `keys`."""
-        for start in range(0, len(keys), _BATCH_SIZE):
-            batch = keys[start : start + _BATCH_SIZE]
+        for batch in batched(keys, _BATCH_SIZE):
             objects_by_key = {}
             for key, outcome in fan_out(batch, self.get, clock=self._clock):
                 if isinstance(outcome, Failed):

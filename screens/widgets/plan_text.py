@@ -6,7 +6,7 @@ finished, and *pinned* text stays visible while the plan scrolls.
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
-from itertools import groupby
+from itertools import batched, groupby
 from math import ceil
 from textwrap import wrap
 
@@ -120,7 +120,7 @@ def phase_lines(
             name = ((f"{rows[0].number:>2} {title} {Mark.ATTENTION.glyph}", TextRole.BAD),)
         lines.append(align_left_and_right(name, ((f"{note}  ", TextRole.MUTED),), column_width))
     height = ceil(len(lines) / columns)
-    return in_columns([lines[start : start + height] for start in range(0, len(lines), height)], column_width)
+    return in_columns(list(batched(lines, height)), column_width)
 
 
 def final_phase_lines(rows: Iterable[PlanRow], width: int) -> Iterable[Spans]:

@@ -7,6 +7,7 @@ but never less.
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import batched
 
 from hsmctl.cluster.rules.audit_log import LOGIN
 
@@ -51,8 +52,8 @@ def key_and_user_searches(handles: Iterable[int] = (), users: Iterable[str] = ()
 
 
 def _any_of_searches(terms: list[str]) -> Iterator[LogSearch]:
-    for first in range(0, len(terms), _MOST_ALTERNATIVES):
-        yield LogSearch(any_of=tuple(terms[first : first + _MOST_ALTERNATIVES]))
+    for alternatives in batched(terms, _MOST_ALTERNATIVES):
+        yield LogSearch(any_of=alternatives)
 
 
 def _quote(term: str) -> str:

@@ -13,6 +13,7 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
+from itertools import batched
 from typing import TYPE_CHECKING, ClassVar, override
 
 from hsmctl.base.command import SAME_CLUSTER, Advice, Command, parts_of
@@ -525,7 +526,7 @@ def _replication_steps(
         says = f"replicate {pluralize(len(users), 'user')} as {route.admin}: {', '.join(users)}"
         yield ReplicateUsers(route=replace(route, items=tuple(users))).step(says)
     for keys, admin in ((own_keys, ""), (foreign_keys, route.admin)):
-        for batch in (keys[start : start + _KEYS_PER_STEP] for start in range(0, len(keys), _KEYS_PER_STEP)):
+        for batch in batched(keys, _KEYS_PER_STEP):
             as_admin = f" as {admin}" if admin else ""
             says = f"replicate {pluralize(len(batch), 'key')}{as_admin}: "
             labels = tuple(identity.label.hex() for identity in reports_of(batch))

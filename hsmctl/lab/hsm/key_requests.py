@@ -12,6 +12,7 @@ again. Requests identify a key by its key reference; inside the HSM, its `name` 
 import base64
 import hashlib
 from collections.abc import Iterator, Mapping
+from itertools import batched
 from typing import Any
 
 from hsmctl.agent.inventory import Refused
@@ -65,12 +66,8 @@ def listing(hsm: Administration, client: ClientLogin, args: Arguments) -> Iterat
             keys = hsm.node.listing.by_reference(_visibility_user(client))
             references = keys if args.get("references") is None else args["references"]
             matching_keys = [keys[reference] for reference in references if reference in keys]
-    for start in range(0, len(matching_keys), BATCH):
-        yield {
-            "keys": [
-                _key_document(hsm, key, full=bool(args.get("full"))) for key in matching_keys[start : start + BATCH]
-            ]
-        }
+    for batch in batched(matching_keys, BATCH):
+        yield {"keys": [_key_document(hsm, key, full=bool(args.get("full"))) for key in batch]}
     yield {"keys": []}
 
 

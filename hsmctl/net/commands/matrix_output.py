@@ -6,6 +6,7 @@ equal results share a row. If many rows have no problem, some of them are only c
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import batched
 
 from hsmctl.base.text_format import pluralize
 from hsmctl.cli.table import Column, table
@@ -93,7 +94,7 @@ def _joined_column(hsms: Sequence[str]) -> Column[_MatrixRow]:
 
     def cell(line: _MatrixRow) -> str:
         signs = [_symbol(line, hsm) or " " for hsm in hsms]
-        return " ".join("".join(signs[start : start + 8]) for start in range(0, len(signs), 8))
+        return " ".join("".join(group) for group in batched(signs, 8))
 
     return Column(title=f"1 TO {len(hsms)}", cell=cell)
 

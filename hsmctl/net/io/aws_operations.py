@@ -9,6 +9,7 @@ Filters are used even where a list of ids would work, because one unknown id in 
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import batched
 from typing import Any
 
 from hsmctl.net.rules.aws_query import NetworkKind, SelectBy
@@ -54,9 +55,8 @@ def _by_filters(*names: str, parameter: str = "Filters") -> MakeRequests:
     """Return a request builder that sets each of the named filters to the values, in chunks."""
 
     def ask(values: Sequence[str]) -> Iterator[Request]:
-        for start in range(0, len(values), MAX_VALUES):
-            chunk = list(values[start : start + MAX_VALUES])
-            yield {parameter: [{"Name": name, "Values": chunk} for name in names]}
+        for batch in batched(values, MAX_VALUES):
+            yield {parameter: [{"Name": name, "Values": list(batch)} for name in names]}
 
     return ask
 

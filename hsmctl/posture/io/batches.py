@@ -1,6 +1,7 @@
 """Sends a request for each of many objects, a few at a time, because AWS limits the requests per second."""
 
 from collections.abc import Callable, Sequence
+from itertools import batched
 
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import FanOut, timeout_outcome
@@ -19,8 +20,7 @@ def read_in_batches[Target, Value](
     """
     clock = connection.clock
     values = list[Value]()
-    for start in range(0, len(targets), _BATCH_SIZE):
-        batch = targets[start : start + _BATCH_SIZE]
+    for batch in batched(targets, _BATCH_SIZE):
         # The reads of a batch run in parallel. Those that end in time give a value or a `Failed`, by their index.
         outcomes = dict(FanOut(batch, read, clock).outcomes(end_of_limit(clock)))
         for index in range(len(batch)):

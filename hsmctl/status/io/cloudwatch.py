@@ -4,6 +4,7 @@
 """
 
 from collections.abc import Mapping, Sequence
+from itertools import batched
 
 from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.metrics import OWN_NAMESPACE
@@ -18,7 +19,6 @@ class MetricPublisher(Service):
 
     def publish(self, region: str, metric_data: Sequence[Mapping[str, object]]) -> None:
         """Send the values; raises an HsmctlError if CloudWatch refuses or does not answer."""
-        for start in range(0, len(metric_data), _MOST_VALUES):
-            batch = metric_data[start : start + _MOST_VALUES]
+        for batch in batched(metric_data, _MOST_VALUES):
             with aws_errors("cloudwatch:PutMetricData"):
                 self.aws.client("cloudwatch", region).put_metric_data(Namespace=OWN_NAMESPACE, MetricData=batch)

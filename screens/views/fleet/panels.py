@@ -7,6 +7,7 @@ calls it with its size.
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from itertools import batched
 from typing import Any, NamedTuple
 
 from textual.geometry import Size
@@ -79,7 +80,7 @@ class FleetPanels:
         }
         panels = [(title, self._rows(source)) for title, source in sources.items()]
         # A band is a row of panels, which share one height.
-        bands = [panels[start : start + column_count] for start in range(0, len(panels), column_count)]
+        bands = list(batched(panels, column_count))
         lines = self._zone_lines()
         wanted_heights = [min(_MAX_ROWS, max(len(rows) for _, rows in band)) for band in bands]
         heights = share_room([_MIN_ROWS] * len(bands), wanted_heights, room.height - len(lines) - 2 * len(bands))

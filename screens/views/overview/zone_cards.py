@@ -6,6 +6,7 @@ HSMs alone decide which, so that nothing moves when a reading or a problem arriv
 """
 
 from collections.abc import Mapping, Sequence
+from itertools import batched
 from math import ceil
 from typing import ClassVar, NamedTuple
 
@@ -407,7 +408,7 @@ def _lay_out_cells(
         return [cells[row :: layout.height] for row in range(min(layout.height, len(cells)))]
     per_line = max(1, width // _SIGN_WIDTH)
     signs = [_sign_cell(hsm, selected) for hsm in hsms]
-    sign_rows = [signs[start : start + per_line] for start in range(0, len(signs), per_line)]
+    sign_rows = map(list, batched(signs, per_line))
     hsms_with_lines = [hsm for hsm in hsms if hsm.hsm_id == selected]
     hsms_with_lines += [hsm for hsm in hsms if hsm.is_troubled and hsm.hsm_id != selected]
     line_rows = [[cell] for hsm in hsms_with_lines for cell in _two_line_cells(hsm, width, selected)]
