@@ -23,6 +23,7 @@ _NUMBER = r"(0x[0-9a-f]{1,16}|[0-9]{1,10})\b"
 _BARE_NUMBER = re.compile(r"0x[0-9a-f]{1,8}|[0-9]{1,10}", re.IGNORECASE)
 """A number that may be a return value. Longer ones are not: a key reference has 16 digits."""
 _NUMBER_AFTER_KEYWORD = re.compile(
+    r"(?=[cefpr])"  # the keywords' first letters, which halves the time of a search
     r"\b(rv|ck_rv|ckr|ret|rc|return (?:value|code)|error code|returned|returning(?= 0x)|failed with|failed|error"
     rf"|PKCS11Exception|C_\w+(?:\(\))?(?= ?[:=]))\b[ :=(\[]{{1,4}}{_NUMBER}"
     r"(?![.-]\w| (?:key|object|slot|byte|session|time)s?\b)",
@@ -47,6 +48,8 @@ _MISSING_KEY = re.compile(
     r"|\b(?:cannot|can't|could not|couldn't|failed to|unable to) find (?:the |a )?(?:private |secret )?key\b(?! file)",
     re.IGNORECASE,
 )
+_WORDS_OF_MISSING_KEY = ("found", "find", "exist", "such")
+"""Each match of `_MISSING_KEY` has one of these."""
 _NO_PRIVATE_KEY = re.compile(r"PKCS11_get_private_key returned NULL", re.IGNORECASE)
 """OpenSSL's engine says this of a missing key, but also after a refused login."""
 _PIN_IN_WORDS = re.compile(r"\bPIN (incorrect|locked|expired)\b")
@@ -70,6 +73,20 @@ class Explanation:
     """The page that documents it, or who reported it if AWS does not."""
 
 
+class _Lines:
+    """The lines of a text. A pattern is slow on a long log, so it gets only the lines with a word that it needs."""
+
+    def __init__(self, text: str) -> None:
+        self.all = text.splitlines()
+        self._folded = text.casefold().splitlines()
+
+    def having(self, *words: str) -> str:
+        """Return the lines that contain any of the words, in any case."""
+        folded_words = map(str.casefold, words)
+        numbers = {number for word in folded_words for number, line in enumerate(self._folded) if word in line}
+        return "\n".join(self.all[number] for number in sorted(numbers))
+
+
 def explain(text: str) -> tuple[Explanation, ...]:
     """Return an explanation for each recognized part of a text, messages first; empty if there is none."""
     text = _OTHER_SPACE.sub(" ", text)
@@ -77,19 +94,20 @@ def explain(text: str) -> tuple[Explanation, ...]:
         Explanation(found=entry.text, source=entry.where, means=entry.means, next=entry.next, page=entry.page)
         for entry in find_known_messages(text)
     )
+    lines = _Lines(text)
     return (
         *messages,
         *_java_errors(text),
-        *_key_store_errors(text),
-        *map(_explain_return_value, dict.fromkeys(_return_values(text))),
-        *_missing_key(text),
+        *_key_store_errors(lines),
+        *map(_explain_return_value, dict.fromkeys(_return_values(text, lines))),
+        *_missing_key(lines),
     )
 
 
-def _missing_key(text: str) -> Iterator[Explanation]:
-    match = _MISSING_KEY.search(text)
-    if not (match or _REFUSED_PIN.search(text)):
-        match = _NO_PRIVATE_KEY.search(text)
+def _missing_key(lines: _Lines) -> Iterator[Explanation]:
+    match = _MISSING_KEY.search(lines.having(*_WORDS_OF_MISSING_KEY))
+    if not (match or _REFUSED_PIN.search(lines.having("PIN", "login failed"))):
+        match = _NO_PRIVATE_KEY.search(lines.having("NULL"))
     if match:
         yield Explanation(
             found=printable(match[0]),
@@ -109,23 +127,23 @@ def _java_errors(text: str) -> Iterator[Explanation]:
             yield Explanation(found=fragment, source="java", means=entry.means, next=entry.next, page=entry.page)
 
 
-def _key_store_errors(text: str) -> Iterator[Explanation]:
+def _key_store_errors(lines: _Lines) -> Iterator[Explanation]:
     """Explain the error codes with which KMS reports that a key store could not be connected."""
-    for code in dict.fromkeys(re.findall(r"\b[A-Z][A-Z_]+\b", text)):
+    for code in dict.fromkeys(re.findall(r"\b[A-Z][A-Z_]+\b", lines.having(*KEY_STORE_ERRORS))):
         if error := KEY_STORE_ERRORS.get(code):
             yield Explanation(found=code, source="kms", means=error.means, next=error.next, page="fix-keystore")
 
 
-def _return_values(text: str) -> Iterator[str]:
+def _return_values(text: str, lines: _Lines) -> Iterator[str]:
     """The names of the return values in a text."""
-    yield from (name for name in _NAME.findall(text) if name in _NUMBERS)
-    yield from (f"CKR_PIN_{state.upper()}" for state in _PIN_IN_WORDS.findall(text))
-    numbers = [_as_int(number) for number in _candidate_numbers(text)]
+    yield from (name for name in _NAME.findall(lines.having("CKR_")) if name in _NUMBERS)
+    yield from (f"CKR_PIN_{state.upper()}" for state in _PIN_IN_WORDS.findall(lines.having("PIN ")))
+    numbers = [_as_int(number) for number in dict.fromkeys(_candidate_numbers(text, lines))]
     yield from (NAMES[number] for number in numbers if number in NAMES)
     yield from (f"CKR_VENDOR_DEFINED + 0x{number - VENDOR_DEFINED:X}" for number in numbers if _is_vendor(number))
 
 
-def _candidate_numbers(text: str) -> Iterator[str]:
+def _candidate_numbers(text: str, lines: _Lines) -> Iterator[str]:
     """Yield the numbers that may be return values: a text of only numbers, or those after a word like `rv`.
 
     A decimal number after a word counts only in a line about PKCS#11.
@@ -133,7 +151,7 @@ def _candidate_numbers(text: str) -> Iterator[str]:
     words = text.split(maxsplit=20)
     if all(map(_BARE_NUMBER.fullmatch, words)):
         yield from words
-    for line in text.splitlines():
+    for line in lines.all:
         for word, number in _NUMBER_AFTER_KEYWORD.findall(line):
             if _may_be_return_value(number, word, line):
                 yield number
