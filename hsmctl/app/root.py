@@ -12,6 +12,7 @@ import textwrap
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib import import_module
+from typing import TYPE_CHECKING
 
 import click
 from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
@@ -22,6 +23,9 @@ from hsmctl.cli.first_steps import lacks_setting, with_first_steps
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
 from hsmctl.cli.verb import HELP_ALL, SHARED, shows_everything, write_examples, write_folded, write_shared_options
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
 
 DAILY: Mapping[str, str] = {
     "ui": "Open the terminal UI.",
@@ -144,6 +148,13 @@ class Root(click.Group):
             return None
         command: click.Command = import_module(MODULES[cmd_name]).noun
         return command
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        """Return the nouns and options that begin with what was typed, without importing a noun."""
+        from click.shell_completion import CompletionItem
+
+        nouns = [CompletionItem(noun, help=says) for noun, says in NOUNS.items() if noun.startswith(incomplete)]
+        return [*nouns, *click.Command.shell_complete(self, ctx, incomplete)]
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the daily commands, then the other nouns."""
