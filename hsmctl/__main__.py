@@ -1,8 +1,8 @@
 """The entry point of `hsmctl` and `python -m hsmctl`.
 
-It prepares the process (signals, standard streams, garbage collection), passes the arguments to `hsmctl.app.root.run`,
-and exits with the code that this returns. The version is printed before the command tree is imported, so that it
-appears quickly.
+It prepares the process (signals, standard streams, garbage collection, lazy imports), passes the arguments to
+`hsmctl.app.root.run`, and exits with the code that this returns. The version is printed before the command tree is
+imported, so that it appears quickly.
 """
 
 import _thread
@@ -37,6 +37,7 @@ def main() -> None:
         sys.stdout = _prepare_output(sys.stdout)
     _set_variables_for_unknown_user()
     gc.set_threshold(50_000)  # with the default of 700, collections take a tenth of the time of a long list
+    defer_imports()
     try:
         from hsmctl.app.root import run
 
@@ -51,6 +52,21 @@ def main() -> None:
         # The reader closed the pipe: end by SIGPIPE, as Unix programs do.
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         os.kill(os.getpid(), signal.SIGPIPE)
+
+
+def defer_imports() -> None:
+    """From Python 3.15 on, load what a module of hsmctl imports only when the imported name is first used.
+
+    Libraries load with the module that imports them, so that a missing one fails where hsmctl expects that.
+    """
+    if sys.version_info >= (3, 15):
+        sys.set_lazy_imports_filter(_may_defer)
+        sys.set_lazy_imports("all")
+
+
+def _may_defer(importer: str, imported: str, _names: object) -> bool:
+    package = imported.partition(".")[0]
+    return importer.startswith("hsmctl.") and (package == "hsmctl" or package in sys.stdlib_module_names)
 
 
 def _prepare_output(stream: io.TextIOWrapper) -> io.TextIOWrapper:

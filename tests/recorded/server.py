@@ -35,13 +35,16 @@ SERVICES = ("cloudhsmv2", "cloudtrail", "cloudwatch", "ec2", "iam", "kms", "logs
 
 def preload() -> None:
     """Import what commands import, so that a run takes as long as its work."""
+    defers_imports = sys.version_info >= (3, 15)
+    if defers_imports:  # each run then loads hsmctl's modules when and where the real program does
+        importlib.import_module("hsmctl.__main__").defer_imports()
     if python := os.environ.get("TESTS_FORKING_PYTHON"):  # see support/fork_server.py
         agent = importlib.import_module("hsmctl.token.io.agent_channel")
         agent.AGENT = (python, *agent.AGENT[1:])
         lab = importlib.import_module("hsmctl.lab_client.io.lab_program")
         lab._PROGRAM = (python, *lab._PROGRAM[1:])
     pending = list(pkgutil.iter_modules(hsmctl.__path__, "hsmctl."))
-    while pending:
+    while pending and not defers_imports:
         module = pending.pop()
         if module.name not in LATER:
             found = importlib.import_module(module.name)
