@@ -20,6 +20,8 @@ STATUS = Command("status", cluster=None)
         'hint = f"hsmctl --region {region} cluster create"',
         'hint = "hsmctl config set user ops"',
         "hint = f\"run {Command('status', cluster=None)}\"",
+        'hint = shell_line(t"hsmctl --region {region} cluster create")',
+        "hint = shell_line(t\"watch {Command('status', cluster=None)}\")",
         'hint = ", ".join(Command("user repair", user, cluster=None) for user in users)',
         '@cluster_rule("AV-01", fix="hsmctl status")\ndef check(): ...',
     ],

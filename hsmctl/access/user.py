@@ -35,7 +35,7 @@ from hsmctl.base.errors import AlreadyExists, Conflict, Denied, DeviceError, Par
 from hsmctl.base.marks import Mark
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind, Secret
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.change.action import served_by
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.impact import Impact
@@ -356,7 +356,7 @@ class UserAccounts(AdminPlans):
         if other is None:
             fix = str(self.use(Lockouts).fix(cluster, users))
         elif any(user.name == other and not user.has_defect for user in users):
-            fix = f"--admin {shell_word(other)}"
+            fix = shell_line(t"--admin {other}")
         raise Conflict(f"admin {name} cannot repair a user", admin.problems, fix)
 
     def _require_user(self, cluster: Cluster, access: AdminAccess, name: str) -> HsmUser:

@@ -15,7 +15,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.private_files import write_private
 from hsmctl.base.redaction import redacted
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.shell_lines import shell_line
 
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 _FORBIDDEN = (errno.EACCES, errno.EPERM, errno.EROFS)
@@ -33,7 +33,7 @@ def machine_error(error: Exception) -> HsmctlError | None:
     if error.errno in _FULL:
         return Unreachable(what, why, "free some space, then try again: df -h")
     if error.errno in _FORBIDDEN:
-        return Denied(what, why, f"ls -ld {shell_word(what)}" if error.filename else "check your permissions")
+        return Denied(what, why, shell_line(t"ls -ld {what}") if error.filename else "check your permissions")
     if error.errno in _EXHAUSTED:
         return Unreachable(what, why, Command("doctor", cluster=None))
     return None

@@ -28,8 +28,8 @@ from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, Usage
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.own_files import own_file
 from hsmctl.base.private_files import atomic_writer, private_folder
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_file import LARGEST_DOCUMENT
-from hsmctl.base.text_format import shell_word
 
 STANDARD_OUTPUT = Path("-")
 _STREAM = re.compile(r"/dev/(null|stdout|stderr|fd/[0-9]{1,6})")
@@ -221,13 +221,12 @@ def _check_folder(path: Path, kind: FileKind) -> None:
         folder = next(parent for parent in path.absolute().parents if parent.exists())
     if not folder.is_dir() or not os.access(folder, os.W_OK):
         why = "its folder cannot be written" if folder.is_dir() else "its folder does not exist"
-        raise kind.failure(str(path), why, f"ls -ld {shell_word(folder)}")
+        raise kind.failure(str(path), why, shell_line(t"ls -ld {folder}"))
 
 
 @contextmanager
 def _write_errors(path: Path, kind: FileKind) -> Iterator[None]:
     """Convert an OSError from checking or writing an output into an error of hsmctl with a hint."""
-    folder = shell_word(path.parent)
     try:
         yield
     except BrokenPipeError:
@@ -235,9 +234,9 @@ def _write_errors(path: Path, kind: FileKind) -> Iterator[None]:
     except FileExistsError as error:
         raise kind.refusal(str(path), "the file exists", _MOVE_HINT) from error
     except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
-        raise kind.failure(str(path), error.strerror or str(error), f"ls -ld {folder}") from error
+        raise kind.failure(str(path), error.strerror or str(error), shell_line(t"ls -ld {path.parent}")) from error
     except OSError as error:
         if path == STANDARD_OUTPUT:
             raise Unreachable("standard output", error.strerror or str(error)) from error
-        hint = f"check the name, and the free space: df -h {folder}"
+        hint = "check the name, and the free space: " + shell_line(t"df -h {path.parent}")
         raise Unreachable(f"{path} cannot be written", error.strerror or str(error), hint) from error

@@ -20,6 +20,7 @@ from weakref import WeakValueDictionary
 from hsmctl.base.errors import Denied, Unreachable, UsageError
 from hsmctl.base.home_paths import expand_home
 from hsmctl.base.password_flaws import looks_like_json, stray_characters
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_file import decode_text, read_limited
 from hsmctl.base.text_format import shell_word
 from hsmctl.base.time_limit import SILENCE_SECONDS, answer_timeout, more_time
@@ -398,10 +399,10 @@ def _check_private(path: Path, descriptor: int) -> None:
     status = os.fstat(descriptor)
     if status.st_uid not in (os.geteuid(), 0):
         why = f"the file belongs to user id {status.st_uid}"
-        fix = f"chown {os.geteuid()} {shell_word(path)}"
+        fix = shell_line(t"chown {os.geteuid()} {path}")
     elif is_open_to_others(path, status.st_mode):
         why = "other users can read or write the file"
-        fix = f"chmod 600 {shell_word(path)}"
+        fix = shell_line(t"chmod 600 {path}")
     else:
         return
     if os.fstatvfs(descriptor).f_flag & os.ST_RDONLY:
@@ -413,8 +414,9 @@ def _check_private(path: Path, descriptor: int) -> None:
 
 def _cat_hint(path: Path) -> str:
     """Return the hint to read a file through `cat`, which skips the check of its owner and mode."""
-    cat = f"cat {shell_word(path)}"
-    return f"{_SET_SOURCE} {shell_word(f'command:{cat}')}, or write <({cat}) in an option"
+    cat = shell_line(t"cat {path}")
+    source = f"command:{cat}"
+    return _SET_SOURCE + shell_line(t" {source}, or write <(cat {path}) in an option")
 
 
 def _from_descriptor(number: int) -> Secret:
@@ -429,7 +431,7 @@ def _from_descriptor(number: int) -> Secret:
 def _from_keyring(service: str, user: str) -> Secret:
     password = keyring_password(service, user)
     if password is None:
-        fix = f"keyring set {shell_word(service)} {shell_word(user)}"
+        fix = shell_line(t"keyring set {service} {user}")
         raise UsageError("keyring", f"no password for {service} {user}", fix)
     return password
 
@@ -494,8 +496,8 @@ def _from_command(source: Source, seconds: float) -> Secret:
 
 def _from_text(raw: bytes, what: str, *, is_option: bool = False) -> Secret:
     """Return the secret in a text file: one line, without a byte-order mark and line ends."""
-    source = f"{EXACT_PREFIX}cat {shell_word(what)}"
-    if_correct = f"if it is correct as it is, {_SET_SOURCE} {shell_word(source)}"
+    source = EXACT_PREFIX + shell_line(t"cat {what}")
+    if_correct = f"if it is correct as it is, {_SET_SOURCE} " + shell_word(source)
     if is_option:
         if_correct = "if it is correct as it is, omit the option that names the file, and type it when asked"
     return _validate_secret(decode_text(raw, what).rstrip("\n"), what, if_correct)

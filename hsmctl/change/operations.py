@@ -17,7 +17,8 @@ from hsmctl.aws.session import Caller
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, NotFound, UsageError
-from hsmctl.base.text_format import list_numbers, shell_word
+from hsmctl.base.shell_lines import shell_line
+from hsmctl.base.text_format import list_numbers
 from hsmctl.change.operation_run import OperationRun, run_without_lock
 from hsmctl.change.playbook import Playbook as Playbook
 from hsmctl.change.playbook import Reader as Reader
@@ -153,7 +154,7 @@ class Operations:
         with self.locks.hold(operation.plan.target, lock_account(operation.plan)):
             operation = playbook.prepare_resume(self.find_open(operation_id))
             if operation.destructive and not confirmed:
-                hint = f"--confirm {shell_word(operation.confirmation)}"
+                hint = shell_line(t"--confirm {operation.confirmation}")
                 raise UsageError(operation_id, "an unfinished step is destructive and must be confirmed again", hint)
             playbook.resuming(operation)
             overridden = [check for check in reviewed if check.waived]

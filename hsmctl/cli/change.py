@@ -22,7 +22,8 @@ from hsmctl.app import plans
 from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
-from hsmctl.base.text_format import clip_long_words, elapsed_text, shell_word
+from hsmctl.base.shell_lines import shell_line
+from hsmctl.base.text_format import clip_long_words, elapsed_text
 from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.fulfilled import Fulfilled
@@ -348,7 +349,7 @@ def confirm(
         ids: Ids whose last characters are accepted too.
     """
     if typed is None and not sys.stdin.isatty():
-        fix = f"add --confirm {shell_word(expected)}"
+        fix = shell_line(t"add --confirm {expected}")
         raise UsageError(what, f"{why}, and there is no terminal to confirm on", fix)
     if typed is None:
         with LINE.hidden():

@@ -349,7 +349,7 @@ def change_checks(host: UpHost, advice: str) -> Iterator[Precondition]:
     fix = advice
     waiver = ""
     if host.can_be_switched:
-        fix += f"; if {shell_word(name)} no longer needs these HSMs: " + waive(SWITCH_CLIENT)
+        fix += "; if " + shell_word(name) + " no longer needs these HSMs: " + waive(SWITCH_CLIENT)
         waiver = SWITCH_CLIENT
     yield Precondition(
         what=f"{name} is not configured for another cluster",

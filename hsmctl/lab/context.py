@@ -6,10 +6,10 @@ profile, or the environment variables of `lab env`.
 """
 
 import json
-import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from hsmctl.base.shell_lines import posix_line
 from hsmctl.lab.client import sshd
 from hsmctl.lab.client.host import EmulatedHost, client_hosts
 from hsmctl.lab.configuration import REGION, SECRET_KEY_FILE, LabConfiguration
@@ -106,14 +106,14 @@ def write_profile(lab: LabFolder, configuration: LabConfiguration, name: str) ->
         f"[profile {name}]",
         f"region = {REGION}",
         f"endpoint_url = {configuration.endpoint_url}",
-        f"credential_process = sh {shlex.quote(str(helper))}",
+        posix_line(t"credential_process = sh {helper}"),
     )
     return "\n".join([*lines, ""])
 
 
 def write_credential_helper(lab: LabFolder) -> Path:
     """Write the script that prints the lab's access key, after a delay if the lab is slow; returns its path."""
-    lines = [f"exec cat {shlex.quote(str(lab.secret(_CREDENTIALS_FILE)))}", ""]
+    lines = [posix_line(t"exec cat {lab.secret(_CREDENTIALS_FILE)}"), ""]
     if factor := SlowProfile.read(lab.aws).factor:
         lines.insert(0, f"sleep {factor * CREDENTIAL_HELPER_SECONDS:f}")
     helper = lab.secret("credential_helper.sh")

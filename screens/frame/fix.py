@@ -158,7 +158,7 @@ def fix_title(fix: Fix) -> str:
 def form_line(command: Command) -> str:
     """Return the line that opens the command's form. What the command leaves blank is left for the form to ask."""
     words = (word for word in command.known_words if word != "--save")  # no form has it: the UI saves by itself
-    return f"{command.verb} {shlex.join(words)}".strip()
+    return shlex.join((*command.verb.split(), *words))
 
 
 def command_title(command: Command) -> str:

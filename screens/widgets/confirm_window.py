@@ -13,7 +13,6 @@ password and a changed plan. New passwords are asked for last, in a `NewPassword
 """
 
 import re
-import shlex
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -35,6 +34,7 @@ from hsmctl.base.errors import HsmctlError, LoginBlocked, PinRefused, Unreachabl
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import ContextKind
+from hsmctl.base.shell_lines import posix_line
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
@@ -467,7 +467,7 @@ class ConfirmWindow(Window[Plan | None]):
         for option, reason in self._reasons.items():
             if reason.value.strip():
                 options += (option, reason.value.strip())
-        return self._command and f"{self._command} {shlex.join(options)}".rstrip()
+        return self._command and self._command + posix_line(t" {options}").rstrip()
 
     def _clients_box(self) -> Check:
         return Check(CLIENTS_BOX, self._updates_clients, id="clients", compact=True)

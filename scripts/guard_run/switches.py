@@ -104,7 +104,7 @@ class _Rewriter(ast.NodeTransformer):
         self._switches = switches
 
     def visit(self, node: ast.AST) -> ast.AST:
-        if isinstance(node, ast.JoinedStr):  # a condition in there chooses only words
+        if isinstance(node, ast.JoinedStr | ast.TemplateStr):  # a condition in there chooses only words
             return node
         if isinstance(node, ast.stmt) and node in self.refusing_statements:
             return self._switch_statement(node)

@@ -35,8 +35,9 @@ from hsmctl.base.private_files import is_present
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.loader import config_path, read
 from hsmctl.base.settings.tokens import has_only_tokens
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.softhsm import explain_missing_softhsm, find_softhsm
-from hsmctl.base.text_format import pluralize, shell_word
+from hsmctl.base.text_format import pluralize
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath
 from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
@@ -275,7 +276,7 @@ def _check_configuration(path: Path) -> DoctorRow:
     if path.stat().st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         # The file can name commands that hsmctl runs.
         says = f"other users can write {path}"
-        step = f"chmod go-w {shell_word(path)}"
+        step = shell_line(t"chmod go-w {path}")
         return DoctorRow(level=FindingLevel.BAD, what="configuration", says=says, next_step=step)
     return DoctorRow(
         level=FindingLevel.OK, what="configuration", says=f"{path}: {', '.join(read(path)) or 'no context'}"

@@ -25,6 +25,7 @@ from hsmctl.base.settings.clusters import ID_PREFIX, PLACEHOLDER, is_template
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.base.settings.hints import add_login, config_set
 from hsmctl.base.settings.values import did_you_mean
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_format import shell_word
 
 _REGION = re.compile(r"[a-z]{2,4}(-[a-z]+)*-(central|(north|south)?(east|west)|north|south)-\d{1,2}")
@@ -169,14 +170,14 @@ def _check_file(key: str, path: Path) -> Iterator[SettingProblem]:
     try:
         is_file = is_present(path) and path.is_file()
     except OSError as error:
-        fix = f"ls -ld {shell_word(path.parent)}"
+        fix = shell_line(t"ls -ld {path.parent}")
         yield SettingProblem(key, f"{path} cannot be read: {reason(error)}", fix, is_outside=True)
         return
     if not is_file:
         fix = "correct the path; relative paths start from this file's folder"
         yield SettingProblem(key, f"there is no file {path}", fix, is_outside=True)
     elif not os.access(path, os.R_OK):
-        yield SettingProblem(key, f"{path} cannot be read", f"ls -l {shell_word(path)}", is_outside=True)
+        yield SettingProblem(key, f"{path} cannot be read", shell_line(t"ls -l {path}"), is_outside=True)
 
 
 def _check_certificate(key: str, path: Path) -> Iterator[SettingProblem]:
@@ -185,7 +186,7 @@ def _check_certificate(key: str, path: Path) -> Iterator[SettingProblem]:
     yield from file_problems
     try:
         if not file_problems and "BEGIN CERTIFICATE-" not in read_certificates(path):
-            yield SettingProblem(key, f"{path} has no PEM certificate", f"openssl x509 -in {shell_word(path)}")
+            yield SettingProblem(key, f"{path} has no PEM certificate", shell_line(t"openssl x509 -in {path}"))
     except UsageError as error:
         yield SettingProblem(key, str(error), error.hint)
 

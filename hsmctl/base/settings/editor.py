@@ -33,8 +33,8 @@ from hsmctl.base.settings.loader import LAB, contexts_in
 from hsmctl.base.settings.toml_text import KeyPath, TomlText
 from hsmctl.base.settings.typed import typed_value, unknown_key
 from hsmctl.base.settings.values import PARSERS, did_you_mean
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_file import decode_text, read_bytes
-from hsmctl.base.text_format import shell_word
 from hsmctl.base.waiver import Waiver
 
 _HEAD = "# The contexts of hsmctl. `hsmctl help configuration` lists all settings.\n"
@@ -521,7 +521,7 @@ def _replace_file(path: Path, target: Path, old: bytes, new: bytes) -> None:
         status = target.stat() if target.exists() else None
         mode = stat.S_IMODE(status.st_mode) if status else 0o600
         if not mode & stat.S_IWUSR:
-            raise Denied(str(path), "the file is read-only", f"chmod u+w {shell_word(target)}")
+            raise Denied(str(path), "the file is read-only", shell_line(t"chmod u+w {target}"))
         with atomic_writer(target, mode) as stream:
             if status:
                 with suppress(PermissionError):

@@ -23,8 +23,8 @@ from hsmctl.base.private_files import is_present
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings, Ui
 from hsmctl.base.settings.lines import key_lines, line_of
 from hsmctl.base.settings.values import context_values, did_you_mean, refuse_unknown, require_table, ui_values
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_file import read_text
-from hsmctl.base.text_format import shell_word
 
 LAB = "lab"
 """The reserved name of the context of the lab."""
@@ -219,7 +219,7 @@ def config_text(path: Path) -> str:
     except FileNotFoundError, NotADirectoryError:
         return ""
     except OSError as error:
-        raise Denied(str(path), error.strerror or str(error), f"ls -l {shell_word(path)}") from error
+        raise Denied(str(path), error.strerror or str(error), shell_line(t"ls -l {path}")) from error
 
 
 @cache

@@ -8,7 +8,6 @@ skipped, or is quoted in the error if no marker comes.
 
 import re
 import secrets
-import shlex
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
@@ -19,6 +18,7 @@ from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.child_process import LARGEST_OUTPUT
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.progress import waiting_on
+from hsmctl.base.shell_lines import posix_line
 from hsmctl.base.text_format import printable, shorten
 from hsmctl.base.time_limit import deadline_for_answer
 from hsmctl.host.client_host import ENDS_ON_HANG_UP, CommandResult
@@ -189,7 +189,7 @@ class FramedShells:
         """Run a command. printf is built into the shell, so the input is in no command line."""
         text = _split_quoted_text(_escape_for_printf(stdin))
         # The command's output goes to descriptor 3; its errors and exit status are captured by the $(...) below.
-        piped = f"printf '{text}' 2>/dev/null | {shlex.join(command)} 2>&1 >&3 3>&-"
+        piped = f"printf '{text}' 2>/dev/null | " + posix_line(t"{command} 2>&1 >&3 3>&-")
         captured = f'{{ errors=$({piped}; echo " $?"); }} 3>&1'
         if ENDS_ON_HANG_UP in command:
             # Descriptor 4 is opened outside: in bash 5.2, a $(...) that copies the shell's input dies.
@@ -213,7 +213,7 @@ class FramedShells:
             self._idle.append(shell)
             raise self._terminal_error()
         # A shell reads ahead, so the program's input is sent only after the marker.
-        shell.send(f"{{ echo {self._marker}; exec {shlex.join(command)}; }}\n".encode(), deadline)
+        shell.send(posix_line(t"{{ echo {self._marker}; exec {command}; }}\n").encode(), deadline)
         self.read_until(shell, f"{self._marker}\n", command[0], deadline)
         return shell
 
@@ -222,7 +222,7 @@ class FramedShells:
 
         Raises UsageError if the host has neither.
         """
-        line = f"export TERM={KIND}; stty -echo cols {COLUMNS} rows {ROWS} && exec {shlex.join(command)}"
+        line = posix_line(t"export TERM={KIND}; stty -echo cols {COLUMNS} rows {ROWS} && exec {command}")
         if self.has("python3", deadline):
             return FramedTerminal(self.open_process((*PYTHON, _IN_TERMINAL, line), deadline))
         if self.has("script", deadline):
@@ -241,7 +241,7 @@ class FramedShells:
         Args:
             start: Has the login shell run a command line in such a terminal.
         """
-        script = f"stty -echo && printf %s {self._marker} && exec {shlex.join(command)}"
+        script = posix_line(t"stty -echo && printf %s {self._marker} && exec {command}")
         line = f"""sh -c 'eval "$(printf "$1")"' sh '{_escape_for_printf(script.encode())}'"""
         session = FramedSession(start(line), self._started)
         self._skip_greeting(session, self._marker, deadline)

@@ -25,7 +25,7 @@ from hsmctl.base.command import ShellCommand
 from hsmctl.base.errors import Denied, Unreachable, UsageError
 from hsmctl.base.extras import system_install_command
 from hsmctl.base.home_paths import expand_home
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.shell_lines import shell_line
 
 HINT = "check the SSH configuration: ssh -G HOST"
 
@@ -272,7 +272,7 @@ def _read_or_empty(file: Path) -> str:
     except FileNotFoundError:
         return ""
     except OSError as error:
-        raise Denied(str(file), error.strerror or str(error), f"ls -l {shell_word(file)}") from error
+        raise Denied(str(file), error.strerror or str(error), shell_line(t"ls -l {file}")) from error
 
 
 def _first_value(options: _Options, keyword: str, default: str = "") -> str:

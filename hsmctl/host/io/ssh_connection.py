@@ -24,6 +24,7 @@ from paramiko.ssh_exception import IncompatiblePeer
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError, UsageError, reason
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.shell_lines import posix_line
 from hsmctl.host.io.expired_sign_in import renewal_hint
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig, SshSettings
 from hsmctl.host.io.ssh_host_key import check_host_key, command_lines, known_lines
@@ -52,7 +53,7 @@ class ProxyCommand:
         Raises:
             OSError: the shell cannot be run.
         """
-        self.command_line = f"{shlex.join(env_command)} {command}"
+        self.command_line = posix_line(t"{env_command} ") + command
         self._stderr_file = tempfile.TemporaryFile()  # noqa: SIM115 (close() closes it)
         self.socket, program_end = socket.socketpair()
         with program_end:

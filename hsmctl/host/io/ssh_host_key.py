@@ -20,8 +20,8 @@ from pathlib import Path
 
 from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Denied, Unreachable, UsageError
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_bytes
-from hsmctl.base.text_format import shell_word
 from hsmctl.host.io.ssh_certificate import authority, host_problem, parse_certificate
 from hsmctl.host.io.ssh_config import SshSettings, expand_tokens
 
@@ -148,7 +148,7 @@ def _read_or_empty(file: Path) -> str:
     except FileNotFoundError:
         return ""
     except OSError as error:
-        raise Denied(str(file), error.strerror or str(error), f"ls -l {shell_word(file)}") from error
+        raise Denied(str(file), error.strerror or str(error), shell_line(t"ls -l {file}")) from error
 
 
 def _matching_lines(settings: SshSettings, text: str, file: Path | None) -> Iterator[KnownHost]:

@@ -30,7 +30,8 @@ from paramiko.pkey import PublicBlob
 from hsmctl.agent.curves import curve_named
 from hsmctl.base.errors import Denied, Unreachable, reason
 from hsmctl.base.secret import is_open_to_others
-from hsmctl.base.text_format import printable, shell_word, shorten
+from hsmctl.base.shell_lines import shell_line
+from hsmctl.base.text_format import printable, shorten
 from hsmctl.base.time_limit import deadline_for_answer
 from hsmctl.host.io.ssh_certificate import SUFFIX, parse_certificate, plain_key, type_of, validity_problem
 from hsmctl.host.io.ssh_config import SshSettings
@@ -232,7 +233,7 @@ class _KeyCandidates:
             self.left_out.append(f"{file} is a public key and the agent does not have the private one")
             return
         if is_open_to_others(file, mode):  # OpenSSH does not use such a key either
-            self.left_out.append(f"other users can read {file}: chmod 600 {shell_word(file)}")
+            self.left_out.append(f"other users can read {file}: " + shell_line(t"chmod 600 {file}"))
             return
         key = self._private_key(file)
         if key is None:
@@ -250,7 +251,7 @@ class _KeyCandidates:
         try:
             return _load_private_key(file)
         except TypeError:  # `cryptography` raises TypeError for an encrypted key
-            self.left_out.append(f"{file} is encrypted and not in the agent: ssh-add {shell_word(file)}")
+            self.left_out.append(f"{file} is encrypted and not in the agent: " + shell_line(t"ssh-add {file}"))
         except _UNUSABLE as error:
             self.left_out.append(f"{file} is not usable: {reason(error)}")
         return None

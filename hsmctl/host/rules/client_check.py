@@ -19,7 +19,7 @@ from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import Finding, FindingLevel
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.token.rules.hsm_types import type_named
 from hsmctl.token.rules.replica import LIBRARY_FILE
@@ -510,7 +510,7 @@ def _check_availability_setting(component: Component, entry: ConfiguredCluster, 
 
 def _check_file_mode(component: Component) -> Finding:
     level = FindingLevel.BAD if component.mode & 0o022 else FindingLevel.OK
-    fix = f"writable by other users: chmod go-w {shell_word(component.path)}"
+    fix = "writable by other users: " + shell_line(t"chmod go-w {component.path}")
     return Finding(ClientAspect.FILE_MODE, level, f"{component.mode:04o}", fix)
 
 

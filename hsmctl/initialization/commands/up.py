@@ -287,7 +287,7 @@ def _lines(result: UpResult, _: Page) -> Iterator[str]:
     if result.name != result.cluster_id:
         cluster += f" ({result.cluster_id})"
     if result.csr_file:
-        yield f"{Mark.ATTENTION.glyph} {cluster} is waiting for your offline CA to sign {shell_word(result.csr_file)}"
+        yield f"{Mark.ATTENTION.glyph} {cluster} is waiting for your offline CA to sign " + shell_word(result.csr_file)
         yield "  Then run the same command again with --signed-cert FILE. The first HSM is billed while you wait."
         return
     size = f"{pluralize(result.hsms, 'HSM')} in {pluralize(result.zones, 'AZ')}"

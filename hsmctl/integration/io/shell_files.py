@@ -9,8 +9,9 @@ import base64
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from shlex import join, quote
+from shlex import quote
 
+from hsmctl.base.shell_lines import posix_line
 from hsmctl.integration.io.shell import HostShell
 from hsmctl.integration.rules.file_parts import EditedFile, FileChanges, OwnFile
 from hsmctl.integration.rules.host import HostFile
@@ -71,7 +72,7 @@ class ServiceFiles:
         Args:
             dangling: Whether broken symbolic links are returned too.
         """
-        output = self.shell.run("reading files", f"set -- {join(paths)}", _READ)
+        output = self.shell.run("reading files", posix_line(t"set -- {paths}"), _READ)
         broken_links = re.findall(r"^dangling ([0-9]+)$", output, re.MULTILINE) if dangling else ()
         return {paths[int(index)]: HostFile(dangling=True) for index in broken_links} | {
             paths[int(index)]: HostFile(base64.b64decode(content).decode(errors="surrogateescape"), int(mode, 8), owner)
@@ -98,12 +99,12 @@ class ServiceFiles:
                 for line in _temp_file_script(index, path, change)
             ),
             *(f'mv -fT "$new{index}" "$path{index}"' for index in indexes),
-            f"rm -f {join(path for path in reversed(list(changes)) if changes[path] is None)}",
+            posix_line(t"rm -f {[path for path in reversed(list(changes)) if changes[path] is None]}"),
         )
 
     def save(self, paths: Sequence[str], folder: str) -> None:
         """Back up the files in a private folder on the host, replacing an earlier backup there."""
-        self.shell.run("saving files", f"folder={quote(folder)}; set -- {join(paths)}", _SAVE)
+        self.shell.run("saving files", posix_line(t"folder={folder}; set -- {paths}"), _SAVE)
 
     def restore(self, paths: Sequence[str], folder: str) -> None:
         """Restore the files that `save` backed up, and delete those that did not exist then.
@@ -114,11 +115,13 @@ class ServiceFiles:
             paths: The list that `save` was given, in the same order. An empty string in place of a path skips that
                 file.
         """
-        self.shell.run("restoring files", f"folder={quote(folder)}; set -- {join(paths)}", _RESTORE)
+        self.shell.run("restoring files", posix_line(t"folder={folder}; set -- {paths}"), _RESTORE)
 
     def discard(self, folders: Sequence[str], if_empty: Sequence[str]) -> None:
         """Delete folders with their content, and then other folders if they are empty."""
-        self.shell.run("deleting folders", f"rm -rf {join(folders)}", f"rmdir {join(if_empty)} 2>/dev/null || true")
+        self.shell.run(
+            "deleting folders", posix_line(t"rm -rf {folders}"), posix_line(t"rmdir {if_empty} 2>/dev/null || true")
+        )
 
 
 def _temp_file_script(index: int, path: str, change: OwnFile | EditedFile) -> Iterator[str]:
@@ -127,15 +130,15 @@ def _temp_file_script(index: int, path: str, change: OwnFile | EditedFile) -> It
     They leave the target in `$path<index>` and the temporary file in `$new<index>`. printf is built into the shell, so
     the content appears in no process's arguments.
     """
-    yield f"path={quote(path)}" if isinstance(change, OwnFile) else f"path=$(readlink -m {quote(path)})"
+    yield posix_line(t"path={path}") if isinstance(change, OwnFile) else posix_line(t"path=$(readlink -m {path})")
     yield f'mkdir -p "${{path%/*}}"; new=$(mktemp "${{path%/*}}/.hsmctl.XXXXXX"); path{index}=$path; new{index}=$new'
     if isinstance(change, OwnFile) and change.copy_of:
-        yield f'cat {quote(change.copy_of)} > "$new"'
+        yield posix_line(t'cat {change.copy_of} > "$new"')
     else:
         encoded = base64.b64encode(change.content.encode(errors="surrogateescape")).decode()
         yield f"printf %s '{encoded}' | base64 -d > \"$new\""
     if isinstance(change, OwnFile):
-        yield f'chmod {change.mode:o} "$new"; chown -h {quote(change.owner)}: "$new"'
+        yield posix_line(t'chmod {change.mode:o} "$new"; chown -h {change.owner}: "$new"')
     else:
         yield 'if [ -e "$path" ]; then cp -a --attributes-only "$path" "$new"; touch "$new"; else chmod 644 "$new"; fi'
     yield 'sync "$new"'

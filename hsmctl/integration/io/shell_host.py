@@ -8,17 +8,18 @@ an HSM. The constants at the top are shell scripts. Most print lines of the form
 import base64
 import ipaddress
 import re
+import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import PurePosixPath
-from shlex import join, quote
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Denied
 from hsmctl.base.settings.hints import allow_sudo
+from hsmctl.base.shell_lines import posix_line
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import CLI
 from hsmctl.integration.io.shell import COMMAND_SECONDS, HostShell
@@ -201,18 +202,18 @@ class ServiceHost:
         opens that file for writing as descriptor 3 and for reading as 4, and unlinks it at once, so that nothing stays
         behind. The command gets it only as standard output and standard error.
         """
+        words = _command_as_user(command.user, *command.words)
         self.shell.run(
             command.says,
             'said=$(mktemp); exec 3>"$said" 4<"$said"; rm "$said"',
-            f"timeout -v -k 5 {COMMAND_SECONDS} "
-            f"{join(_command_as_user(command.user, *command.words))} >&3 2>&3 3>&- 4<&- ||",
+            posix_line(t"timeout -v -k 5 {COMMAND_SECONDS} {words} >&3 2>&3 3>&- 4<&- ||"),
             "{ head -c 65536 <&4 >&2; exit 1; }",
         )
 
     def inaccessible_paths(self, user: str, files: Sequence[str], folder: str = "") -> Sequence[str]:
         """Return the files that the user cannot read, and the paths in `folder` that the user cannot read and write."""
         return self._query(
-            f"running as {user}", join(_command_as_user(user, "sh", "-c", _INACCESSIBLE_SCRIPT, folder, *files))
+            f"running as {user}", shlex.join(_command_as_user(user, "sh", "-c", _INACCESSIBLE_SCRIPT, folder, *files))
         )["closed"]
 
     def handshakes(self, integration: Integration) -> str:
@@ -222,8 +223,8 @@ class ServiceHost:
         first handshake, with default settings, fails.
         """
         endpoint = f"{_LOOPBACK_FOR_WILDCARD.get(integration.address, integration.address)}:{integration.port}"
-        ciphers = "ECDHE+aRSA ECDHE+aECDSA" if integration.keys[1:] else ""
-        assignments = f"to={quote(endpoint)}; name={quote(concrete_server_name(integration))}; set -- {ciphers}"
+        ciphers = ("ECDHE+aRSA", "ECDHE+aECDSA") if integration.keys[1:] else ()
+        assignments = posix_line(t"to={endpoint}; name={concrete_server_name(integration)}; set -- {ciphers}")
         return self.shell.run(f"the TLS handshake with {endpoint}", assignments, _HANDSHAKES_SCRIPT)
 
     def key_files(self, folders: Sequence[str]) -> Mapping[str, str]:
@@ -231,7 +232,7 @@ class ServiceHost:
 
         No private key leaves the host.
         """
-        script = f"openssl version >/dev/null; set -- {join(folders)}\n{_KEY_FILES_SCRIPT}"
+        script = posix_line(t"openssl version >/dev/null; set -- {folders}\n") + _KEY_FILES_SCRIPT
         entries = (line.partition(" ") for line in self._query("looking for key files", script)["key"])
         return {path: base64.b64decode(encoded_key).decode() for encoded_key, _, path in entries}
 
@@ -242,7 +243,7 @@ class ServiceHost:
             what: What the script does, for the error message.
         """
         facts = defaultdict(list)
-        output = self.shell.run(what, *(f"{name}={quote(value)}" for name, value in variables.items()), script)
+        output = self.shell.run(what, *(posix_line(t"{name}={value}") for name, value in variables.items()), script)
         for word, _, rest in (line.partition(" ") for line in output.splitlines()):
             facts[word].append(rest)
         return facts

@@ -4,7 +4,8 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 
 from hsmctl.base.findings import Finding
-from hsmctl.base.text_format import pluralize, shell_word
+from hsmctl.base.shell_lines import shell_line
+from hsmctl.base.text_format import pluralize
 from hsmctl.integration.rules.file_parts import CERTIFICATE_TOPIC, KEY_REFERENCE_TOPIC, FilePart, OwnFile
 from hsmctl.integration.rules.finding import bad, ok, unknown, warn
 from hsmctl.integration.rules.host import HostFile, HostSoftware, ServiceState, main_file
@@ -98,8 +99,8 @@ def _permission_problems(integration: Integration, part: OwnFile, file: HostFile
     wrong_owner = file.owner not in (part.owner, "root")
     if wrong_owner or file.mode & (0o077 if part.secret else 0o022):
         message = f"other users can {'read' if part.secret else 'change'} {part.path} ({file.owner}, {file.mode:04o})"
-        path = shell_word(part.path)
-        fix = f"on {integration.host}: chown {shell_word(part.owner)} {path}; chmod {part.mode:o} {path}"
+        commands = shell_line(t"chown {part.owner} {part.path}; chmod {part.mode:o} {part.path}")
+        fix = f"on {integration.host}: {commands}"
         yield bad("rights", message, fix + ("; then change the crypto user's password" if part.secret else ""))
 
 
@@ -116,7 +117,7 @@ def access_finding(integration: Integration, inaccessible: Sequence[str]) -> Fin
     fix = (
         integration.command("apply")
         if written_by_hsmctl
-        else f"check the permissions on {integration.host}: namei -l {shell_word(inaccessible[0])}"
+        else f"check the permissions on {integration.host}: " + shell_line(t"namei -l {inaccessible[0]}")
     )
     more = f" and {pluralize(len(inaccessible) - 1, 'other file')}" if inaccessible[1:] else ""
     return bad("access", f"the service's user {integration.user} cannot open {inaccessible[0]}{more}", fix)

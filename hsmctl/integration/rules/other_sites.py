@@ -16,7 +16,8 @@ from fnmatch import fnmatchcase
 from itertools import count
 
 from hsmctl.base.findings import Finding
-from hsmctl.base.text_format import printable, shell_word
+from hsmctl.base.shell_lines import shell_line
+from hsmctl.base.text_format import printable
 from hsmctl.integration.rules.finding import bad, ok, unknown
 from hsmctl.integration.rules.host import main_file
 from hsmctl.integration.rules.integration import Integration, Product
@@ -119,8 +120,8 @@ class OtherSites:
         ):
             address = f"[{other.address}]" if ":" in other.address else other.address
             message = f"{other} opens port {port} only on {address}, and Apache refuses a second Listen for it"
-            listen = shell_word(f"{address}:{port}")
-            yield bad("site", message, f"--listen {listen}, or another port")
+            listen = f"{address}:{port}"
+            yield bad("site", message, shell_line(t"--listen {listen}, or another port"))
 
     def warnings(self) -> Iterator[str]:
         """Warn of a conflict that exists already, and of names that the port's default site has answered so far."""
@@ -353,7 +354,7 @@ class OtherSites:
             move = self.one.command("apply").with_changes(options={"--listen": listen})
             names = ", ".join(self.installed.server_names)
             return "run " + move + f", which takes hsmctl's site for {names} off port {self.installed.port}"
-        return f"repeat the command with --listen {shell_word(listen)}"
+        return shell_line(t"repeat the command with --listen {listen}")
 
     def _conflict_fix(self, other: Listener) -> str:
         """Return the advice to move hsmctl's site aside and, if possible, give the other site the HSM key.

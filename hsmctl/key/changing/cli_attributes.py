@@ -12,7 +12,8 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, after_change
 from hsmctl.base.evidence import Grade
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import printable, shell_word
+from hsmctl.base.shell_lines import shell_line
+from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals
@@ -254,11 +255,11 @@ def _manual_commands(step: Step) -> str:
     """Return the cloudhsm-cli commands for the same change."""
     key = key_of_inputs(step.inputs)
     wanted = attributes_of_inputs(step.inputs)
-    key_filter = f"attr.label={shell_word(text(key.identity.label))} attr.class={key.identity.object_class}"
+    key_filter = t"attr.label={text(key.identity.label)} attr.class={key.identity.object_class}"
     if key.reference:
-        key_filter = f"key-reference={key.reference}"
-    command = f"cloudhsm-cli key set-attribute --filter {key_filter}"
+        key_filter = t"key-reference={key.reference}"
+    command = t"cloudhsm-cli key set-attribute --filter {key_filter}"
     return "; ".join(
-        f"{command} --name {name.replace('_', '-')} --value {shell_word(value_as_text(name, value))}"
+        shell_line(t"{command} --name {name.replace('_', '-')} --value {value_as_text(name, value)}")
         for name, value in wanted.items()
     )

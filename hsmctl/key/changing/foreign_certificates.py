@@ -66,7 +66,7 @@ class ForeignCertificates(Service):
             raise Conflict(
                 f"cannot change the certificate {spared[0].title}",
                 f"it is for a key of {list_names(sorted(owners[spared[0]]))}, and the command acts as {user}",
-                f"act as that user with --crypto-user, or name it {shell_word(exact_uris(objects)(spared[0]))}",
+                "act as that user with --crypto-user, or name it " + shell_word(exact_uris(objects)(spared[0])),
             )
         return remaining, warnings
 

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.row_filter import Filter, searchable_text
-from hsmctl.base.text_format import list_names, pluralize, shell_word
+from hsmctl.base.shell_lines import shell_line
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.commands.key_table import COLUMNS, RANDOM_COLUMNS, filter_cells, key_row
 from hsmctl.key.commands.token_options import TokenChoice
@@ -143,8 +144,9 @@ class KeyFilter:
         if term is None:
             return
         why = f"filters take {', '.join((*COLUMNS, *REPORTED, AGE))} and attributes such as extractable, with a colon"
-        as_text = shell_word(f'"{term}"')
-        raise UsageError(f"unknown column in the filter {term}", why, f"to search for this text: --filter {as_text}")
+        as_text = f'"{term}"'
+        fix = "to search for this text: " + shell_line(t"--filter {as_text}")
+        raise UsageError(f"unknown column in the filter {term}", why, fix)
 
     def _check_not_left_out_by_id(self, key: Key) -> None:
         """Refuse the term `!HEX` if it is the id of a key that the change would still select."""

@@ -430,9 +430,8 @@ def _add_sync_and_sharing(
 
 
 def _no_match_message(document: KeyList, terms: str) -> str:
-    return (
-        f"none of the {pluralize(document.seen, 'object')} on {document.replica} matches the filter {shell_word(terms)}"
-    )
+    objects = pluralize(document.seen, "object")
+    return f"none of the {objects} on {document.replica} matches the filter " + shell_word(terms)
 
 
 def _build_list(

@@ -17,6 +17,7 @@ from pathlib import Path
 import click
 
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError, reason
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_format import instant, shell_word
 from hsmctl.cli.parameters import Completed, ProgramLine
 from hsmctl.cli.session import Session
@@ -66,7 +67,7 @@ def ssh_agent(
     Ctrl-C. It names each signature on standard error; --timeout limits the login and each signature.
     """
     if command and not shutil.which(command[0]):
-        raise UsageError(f"cannot run {shell_word(command[0])}", "there is no such program", "check its name and PATH")
+        raise UsageError("cannot run " + shell_word(command[0]), "there is no such program", "check its name and PATH")
     names = [choice.key_name(key) for key in keys]
     for name in names:
         choice = choice.narrow_to_uri(name.uri)
@@ -145,7 +146,7 @@ def _start_command(command: Sequence[str], environ: Mapping[str, str], socket: P
     try:
         return subprocess.Popen(command, env=variables)  # noqa: S603 - the operator names the command
     except OSError as error:
-        raise UsageError(f"cannot run {shell_word(command[0])}", reason(error), "check the program") from error
+        raise UsageError("cannot run " + shell_word(command[0]), reason(error), "check the program") from error
 
 
 def _has_ended(child: subprocess.Popen[bytes], received: list[int]) -> bool:
@@ -173,7 +174,7 @@ def _handle_signals(numbers: Sequence[int], handle: Callable[[int], None]) -> It
 
 
 def _started_lines(started: AgentStarted, _: Page) -> Iterator[str]:
-    yield f"export SSH_AUTH_SOCK={shell_word(started.socket)}"
+    yield shell_line(t"export SSH_AUTH_SOCK={started.socket}")
 
 
 STARTED: View[AgentStarted] = View(

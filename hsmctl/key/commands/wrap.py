@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.cli.parameters import Completed, Rare, if_missing_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb, was_typed
@@ -129,7 +129,7 @@ def wrap_key(
         wrapped = session.connection.use(KeyWrapping).wrap(replicas, name, wrapping, options, seconds=choice.seconds)
     except Conflict as error:
         if os.access(by, os.R_OK):
-            error.hint += f"; for the public key in a file, use --to {shell_word(by)} instead of --by"
+            error.hint += shell_line(t"; for the public key in a file, use --to {by} instead of --by")
         raise
     if wrapped.algorithm not in RSA_WRAPS:
         warn_if_typed(session, ("digest",), f"with {wrapped.algorithm}")
@@ -172,8 +172,9 @@ def _unwrap_instructions(wrapped: WrappedKey, options: WrapOptions, file: Path) 
         settings.append(f"rsa_mgf1_md:{options.mgf}")
     if options.label:
         settings.append(f"rsa_oaep_label:{options.label.hex()}")
-    flags = " ".join(f"-pkeyopt {setting}" for setting in settings)
-    return f"the partner runs: openssl pkeyutl -decrypt -inkey PRIVATE_KEY -in {shell_word(file)} {flags} -out key.bin"
+    flags = [t"-pkeyopt {setting}" for setting in settings]
+    decrypt = shell_line(t"openssl pkeyutl -decrypt -inkey PRIVATE_KEY -in {file} {flags} -out key.bin")
+    return f"the partner runs: {decrypt}"
 
 
 @verb(

@@ -11,7 +11,7 @@ from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from hsmctl.base.certificate_signatures import subject_of
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.key.io.certificates import certified_key, extension, is_authority
 from hsmctl.key.io.chains import readable_certificates
 from hsmctl.key.io.continuity import acts_as_ca
@@ -62,7 +62,7 @@ class CaIdentity:
         if difference := subject_difference(earlier_subject, subject):
             warning = (
                 f"what this CA has issued will not verify under the new certificate: {difference}; to continue the "
-                f"stored certificate, give --subject {shell_word(earlier_subject.rfc4514_string())}"
+                "stored certificate, give " + shell_line(t"--subject {earlier_subject.rfc4514_string()}")
             )
             return cls(subject=subject, identifier=identifier, limits=_limits_in(earlier), warnings=(warning,))
         # The stored name also has its ASN.1 string types, which some verifiers compare.

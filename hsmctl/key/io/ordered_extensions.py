@@ -8,7 +8,7 @@ from cryptography import x509
 from cryptography.x509.oid import AuthorityInformationAccessOID
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.key.io.alternative_names import is_uri
 from hsmctl.key.rules.issuing import CertificateOrder
 
@@ -39,7 +39,7 @@ def options_for(extension: x509.ExtensionType | None) -> set[str | None]:
                 oid = policy.policy_identifier.dotted_string
                 qualifiers = policy.policy_qualifiers or ()
                 urls = [qualifier for qualifier in qualifiers if isinstance(qualifier, str) and _is_url(qualifier)]
-                options.update(f"--policy-oid {shell_word(word)}" for word in [f"{oid}={url}" for url in urls] or [oid])
+                options.update(shell_line(t"--policy-oid {word}") for word in [f"{oid}={url}" for url in urls] or [oid])
                 if len(urls) < len(qualifiers):
                     options.add(None)
         case x509.CRLDistributionPoints():
@@ -62,7 +62,7 @@ def _is_url(text: str) -> bool:
 
 def _url_option(option: str, name: x509.GeneralName) -> str | None:
     if isinstance(name, x509.UniformResourceIdentifier) and _is_url(name.value):
-        return f"{option} {shell_word(name.value)}"
+        return shell_line(t"{option} {name.value}")
     return None
 
 

@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.pem import pem_blocks
 from hsmctl.base.secret import Secret
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_file import read_limited
-from hsmctl.base.text_format import shell_word
 from hsmctl.host.approval import SigningKey
 
 BITS = 2048
@@ -64,7 +64,7 @@ def _read_private_file(path: Path) -> bytes:
     try:
         with path.open("rb") as stream:
             if stat.S_IMODE(os.fstat(stream.fileno()).st_mode) & 0o077:
-                raise Denied(str(path), "other users can read this private key", f"chmod 600 {shell_word(path)}")
+                raise Denied(str(path), "other users can read this private key", shell_line(t"chmod 600 {path}"))
             return read_limited(stream, str(path))
     except OSError as error:
         raise UsageError(str(path), error.strerror or str(error), "give a PEM file with an RSA key") from error

@@ -100,7 +100,7 @@ class KeyExport(Service):
         replica, key = self.connection.token_opener.read(replicas, seconds, find_private_key)
         if not replica.cluster_id:
             why = f"only CloudHSM has them, and the token {replica.name} has no cluster setting"
-            hint = f"OpenSSL's PKCS#11 engine and provider take the key's URI: {shell_word(uri_of(key.identity))}"
+            hint = "OpenSSL's PKCS#11 engine and provider take the key's URI: " + shell_word(uri_of(key.identity))
             raise Conflict("cannot write a reference PEM file", why, hint)
         is_rsa_or_ecdsa = key.key_type in ("RSA", "EC") and key.curve != ED25519.name
         encoding = "reference-pem" if is_rsa_or_ecdsa else "cloudhsm-reference-pem"

@@ -5,7 +5,6 @@ PKCS#11 library is only a placeholder file; scripts in front of the host's Pytho
 load it, to `python.py`. An existing configuration is kept, because the operator may have changed it.
 """
 
-import shlex
 import shutil
 import sys
 from collections.abc import Sequence
@@ -13,6 +12,7 @@ from pathlib import Path
 
 from hsmctl.agent.boot import BOOT, PYTHONS
 from hsmctl.agent.frame import LAB_PLACEHOLDER
+from hsmctl.base.shell_lines import posix_line
 from hsmctl.lab.client.configuration_file import (
     CERTIFICATE_STORAGE,
     COMPONENTS,
@@ -63,7 +63,7 @@ def _install_library(installation: Installation, python_folder: Path) -> None:
     pythons["python3"] = sys.executable  # it has python-pkcs11, as a host has after `client fix`
     for name, python in pythons.items():
         # hsmctl starts the agent with BOOT, its boot code, as the fourth argument; other calls get the real Python.
-        unless_agent = f'[ "$4" = {shlex.quote(BOOT)} ] || exec {shlex.quote(python)} "$@"\n'
+        unless_agent = posix_line(t'[ "$4" = {BOOT} ] || exec {python} "$@"\n')
         _write_launcher(
             python_folder / name, unless_agent, "hsmctl.lab.client.python", str(installation.library), python
         )
@@ -106,8 +106,8 @@ def write_role(folder: Path, region: str, endpoint_url: str, access_key_id: str,
 def _role_exports(folder: Path) -> str:
     """Return the shell commands that select the host's AWS role, unless the caller has set another one."""
     names = {"AWS_CONFIG_FILE": "config", "AWS_SHARED_CREDENTIALS_FILE": "credentials"}
-    files = (f"{name}=${{{name}:-{shlex.quote(str(folder / 'role' / file))}}}" for name, file in names.items())
-    return f"export {' '.join(files)}\n"
+    files = [t"{name}=${{{name}:-{folder / 'role' / file}}}" for name, file in names.items()]
+    return posix_line(t"export {files}\n")
 
 
 def initial_configuration(installation: Installation, component: str) -> dict[str, object]:
@@ -135,6 +135,6 @@ def initial_configuration(installation: Installation, component: str) -> dict[st
 def _write_launcher(path: Path, preamble: str, module: str, *words: str) -> None:
     """Write a shell script that runs `preamble` and then the Python module with these arguments."""
     # -P: a folder called hsmctl in the working directory must not be imported instead of this installation.
-    command = shlex.join((sys.executable, "-P", "-m", module, *words))
-    write_private(path, f'#!/bin/sh\n{preamble}exec {command} "$@"\n'.encode())
+    command = posix_line(t'exec {sys.executable} -P -m {(module, *words)} "$@"')
+    write_private(path, f"#!/bin/sh\n{preamble}{command}\n".encode())
     path.chmod(_PROGRAM_MODE)

@@ -14,6 +14,7 @@ from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.settings import ContextKind
+from hsmctl.base.shell_lines import posix_line
 from hsmctl.base.text_format import pluralize
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import Rare
@@ -239,7 +240,7 @@ def _node_table(nodes: Sequence[LabNode], page: Page) -> list[str]:
 def _export_lines(variables: Mapping[str, str]) -> list[str]:
     """Return the lines with which a POSIX shell sets these variables and unsets conflicting ones."""
     unset = [f"unset {name}" for name in _CONFLICTING_VARIABLES if name not in variables]
-    return [*unset, *(f"export {name}={shlex.quote(value)}" for name, value in variables.items())]
+    return [*unset, *(posix_line(t"export {name}={value}") for name, value in variables.items())]
 
 
 STATUS: View[LabReport] = View(
@@ -255,7 +256,7 @@ ENV: View[Mapping[str, str]] = View(
 CLONE: View[LabClone] = View(
     schema="lab.clone-for@1",
     document=LabClone,
-    lines=lambda clone, _: [f"export {name}={shlex.quote(value)}" for name, value in clone.env.items()],
+    lines=lambda clone, _: [posix_line(t"export {name}={value}") for name, value in clone.env.items()],
     names=lambda clone: [clone.name],
 )
 LOGS: View[tuple[str, ...]] = View(

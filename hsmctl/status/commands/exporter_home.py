@@ -6,6 +6,7 @@ import sysconfig
 from collections.abc import Iterable, Mapping
 
 from hsmctl.base.settings import Context
+from hsmctl.base.shell_lines import posix_line
 from hsmctl.status.metrics import context_label
 from hsmctl.status.rules.problem_words import ExporterHome
 
@@ -23,5 +24,5 @@ def exporter_home(environ: Mapping[str, str], contexts: Iterable[Context]) -> Ex
         prefix = shlex.join(["kubectl", "exec", "-it", *namespace, socket.gethostname(), "--", folder])
         return ExporterHome(place="in the exporter's pod", prefix=prefix, shared_contexts=shared)
     place = f"on the exporter's host {socket.gethostname()}, as {environ.get('USER') or 'its user'}"
-    variables = "".join(f"{name}={shlex.quote(environ[name])} " for name in _OWN_FOLDERS if environ.get(name))
+    variables = "".join(posix_line(t"{name}={environ[name]} ") for name in _OWN_FOLDERS if environ.get(name))
     return ExporterHome(place=place, prefix=variables, shared_contexts=shared)

@@ -14,8 +14,8 @@ from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.json_encoding import json_value
 from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
-from hsmctl.base.text_format import shell_word
 from hsmctl.base.typed_json import StoredForm, read_as
 from hsmctl.sync.rules.checking.baseline import Baseline, BaselineKey, keys_of_name
 from hsmctl.token.rules.key import Identity, Material
@@ -44,7 +44,7 @@ def load_baseline(path: Path) -> Baseline:
     except FileNotFoundError as error:
         raise Conflict(str(path), "no such file", _HINT) from error
     except OSError as error:
-        raise Denied(str(path), error.strerror or str(error), f"ls -l {shell_word(path)}") from error
+        raise Denied(str(path), error.strerror or str(error), shell_line(t"ls -l {path}")) from error
     except ValueError as error:
         raise UsageError(str(path), f"not a valid baseline file: {error}", _HINT) from error
 

@@ -321,7 +321,7 @@ def _not_found_hint(name: KeyName) -> str:
     """
     if name.text.startswith(SCHEME):
         if key_id := _parse_id((name.uri.key_id or b"").decode("ascii", "replace")):
-            return f"if the id is hexadecimal, write {shell_word(replace(name.uri, key_id=key_id))}"
+            return "if the id is hexadecimal, write " + shell_word(replace(name.uri, key_id=key_id))
     elif not name.reference and (key_id := _parse_id(name.text.lower().removeprefix("id="))):
         return f"if this is an id, write id:{key_id.hex()}; to see all keys: " + Command(
             "key list", cluster=SAME_CLUSTER

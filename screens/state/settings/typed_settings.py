@@ -69,7 +69,7 @@ def shell_line(form: Form, values: FieldValues, begin: Sequence[str] = (), break
     if not settings:
         return line
     words = [word for setting in typed_settings(settings).items() for word in setting]
-    return f"{shlex.join(('hsmctl', *begin, 'config', 'set', *words))} && {line}"
+    return shlex.join(("hsmctl", *begin, "config", "set", *words)) + f" && {line}"
 
 
 def _typed_host(values: FieldValues) -> dict[str, Any]:

@@ -7,7 +7,6 @@ objects such as a `Command`; these are reworded by their structure, and plain pa
 """
 
 import re
-import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
@@ -28,6 +27,7 @@ from hsmctl.base.command import (
 )
 from hsmctl.base.errors import HsmctlError, TimedOut
 from hsmctl.base.settings import Context
+from hsmctl.base.shell_lines import posix_line
 from hsmctl.screens.state.words.hints import error_hint
 from hsmctl.screens.state.words.setting_advice import SET, adds_client_host, settings_in, settings_in_words
 from hsmctl.screens.state.words.shell_commands import for_shell
@@ -146,7 +146,7 @@ class WindowWording:
             field = self._field_of(option)
             values = option_values(value)
             if field is None:  # such as the confirmation of another cluster
-                return f"press esc and type :{command.verb} {shlex.join(command.arguments)}".rstrip()
+                return "press esc and type :" + posix_line(t"{command.verb.split()} {command.arguments}").rstrip()
             if values and not any(isinstance(word, Blank) for word in values):
                 instructions.append(f"{_instruction(field)} with {' '.join(values)}")
             else:

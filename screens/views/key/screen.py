@@ -7,7 +7,6 @@ The `hsmctl key` commands open as forms, filled in with the *chosen* keys: the r
 the row under the cursor. The class `Mark` and `row.mark` have nothing to do with that; they are a row's status symbol.
 """
 
-import shlex
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
@@ -24,6 +23,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.progress import Activity, record_activity
 from hsmctl.base.row_filter import Filter, FilterTerm
+from hsmctl.base.shell_lines import posix_line
 from hsmctl.base.text_format import and_more, clock_time, pluralize
 from hsmctl.key.finding.all_users import visible_keys
 from hsmctl.key.finding.listing import ReplicaListing
@@ -605,7 +605,7 @@ class KeyScreen(ClusterOrTokenScreen):
         elif row and row.violations:
             command, arguments = read_line(lint_fix(row.violations[0])[1], self.commands, self)
             if owner := self._other_owner(row):  # the token's own user may have a key of the same name
-                arguments += f" --crypto-user {shlex.quote(owner)}"
+                arguments += posix_line(t" --crypto-user {owner}")
             if command is None:
                 self.action_describe()
             elif why := why_refused(command, self):

@@ -32,7 +32,7 @@ NOT_PASTED = {
 
 @cache
 def _first_arguments():
-    """The text with which each call that makes a command begins; of an f-string, up to its first field."""
+    """The text with which each call that makes a command begins; of an f- or t-string, up to its first field."""
     texts = set()
     for package in (hsmctl, hsmctl.screens):
         for path in Path(package.__file__).parent.rglob("*.py"):
@@ -46,7 +46,7 @@ def _first_arguments():
 
 
 def _leading_text(node):
-    if isinstance(node, ast.JoinedStr):
+    if isinstance(node, ast.JoinedStr | ast.TemplateStr):
         node = node.values[0]
     if isinstance(node, ast.Constant) and isinstance(node.value, str):
         return node.value.strip() + " "
