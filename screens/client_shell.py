@@ -1,6 +1,5 @@
 """Suspends the UI and gives the terminal to `ssh`, for the `:shell` command."""
 
-import shlex
 import signal
 import subprocess
 from collections.abc import Sequence
@@ -10,6 +9,7 @@ from typing import Any
 from textual.app import App, SuspendNotSupported
 
 from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.base.shell_lines import shell_line
 
 _SSH_FAILED = 255
 
@@ -47,5 +47,5 @@ def _run_ssh(command: Sequence[str]) -> str:
         signal.signal(signal.SIGINT, previous_sigint_handler)
         signal.signal(signal.SIGTSTP, previous_sigtstp_handler)
     if exit_code == _SSH_FAILED:
-        return f"the connection failed; {shlex.join(command)} shows why"
+        return shell_line(t"the connection failed; {command} shows why")
     return ""

@@ -6,7 +6,6 @@ installs the packages: their pinned wheels are fetched on this machine and unpac
 host needs no root, pip or package index.
 """
 
-import shlex
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_format import list_names
 from hsmctl.change.action import Action
 from hsmctl.change.rules.impact import Impact
@@ -240,4 +240,4 @@ def _wheel_set(host: str, python: HostPython) -> WheelSet:
 
 def _manual_install_advice(host: str, python: HostPython) -> str:
     install = (python.path, "-m", "pip", "install", "--user", f"python-pkcs11=={python.pkcs11_version}")
-    return f"run as the same user on {host}: {shlex.join(install)}"
+    return f"run as the same user on {host}: " + shell_line(t"{install}")

@@ -4,7 +4,6 @@
 """
 
 import json
-import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -18,6 +17,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.fanout import run_within
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.playbook import Playbook
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -371,7 +371,7 @@ class _Leftovers:
 
     def _signing_request(self, record: StepRecord) -> LeftBehind:
         path = RequestCertificate.of(record.step.inputs).path
-        remove = shlex.join(("rm", path)) if path.startswith("/") and record.state is StepState.DONE else None
+        remove = shell_line(t"rm {path}") if path.startswith("/") and record.state is StepState.DONE else None
         return LeftBehind(kind="file", says=f"certificate signing request {path}", remove=remove)
 
     def _new_ca(self, record: StepRecord) -> LeftBehind | None:
@@ -390,7 +390,7 @@ class _Leftovers:
         says = f"copies of the previous files in {folder} on {integration['host']}"
         if inputs.before and not inputs.removes:
             return LeftBehind(kind="file", says=f"{says}; keep them until the service works")
-        remove = f"sudo rm -r {shlex.quote(folder)}"
+        remove = shell_line(t"sudo rm -r {folder}")
         return LeftBehind(kind="file", says=f"{says}; remove them on that host", remove=remove)
 
     def _written_files(self, record: StepRecord) -> LeftBehind:

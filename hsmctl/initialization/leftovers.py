@@ -17,6 +17,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.shared_inputs import StepUser
@@ -169,7 +170,7 @@ class Leftovers(Service):
             owner_ids = {owners[address] for address in use.addresses if address in owners}
             configure = Command("client configure", name, cluster=Blank("OTHER"))
             if cluster.cluster_id in use.cluster_ids:
-                command = f"remove-cluster --cluster-id {cluster.cluster_id}"
+                command = shell_line(t"remove-cluster --cluster-id {cluster.cluster_id}")
                 yield f"{name} is still configured for it; run each configure tool there with: {command}"
             elif cluster.cluster_id in owner_ids:
                 yield f"{name} still has its addresses; to give it to another cluster: " + configure
@@ -207,7 +208,7 @@ def _password_removal_command(place: str, region: str) -> str:
     """
     kind, _, where = place.partition(":")
     if kind == "file":
-        return shlex.join(("rm", where))
+        return shell_line(t"rm {where}")
     if kind == "keyring":
         return "delete that entry of the keyring"
     if "#" in where:

@@ -10,6 +10,7 @@ from random import Random
 import pytest
 from support.command_run import hsmctl
 from support.full_disk import full_disk
+from support.prompt_shell import words_at_prompt
 from support.world import FakeClock, World
 
 from hsmctl.app.root import run
@@ -172,3 +173,12 @@ def test_doctor_fails_on_a_state_folder_that_cannot_be_made(tmp_path: Path, name
     ran = hsmctl(World(), "doctor", folder=tmp_path / name, environ={"HSMCTL_CONFIG": str(tmp_path / "config.toml")})
     assert ran.code == ExitCode.NO
     assert "set HSMCTL_STATE_HOME" in ran.out
+
+
+def test_the_advice_for_a_folder_with_a_control_character_can_be_printed_and_pasted(tmp_path: Path) -> None:
+    folder = tmp_path / "a\nb"
+    folder.mkdir()
+    folder.chmod(0o755)
+    (problem,) = state_problems(folder, FakeClock(), Path.read_text)
+    assert problem.next_step.isprintable()
+    assert words_at_prompt(f"hsmctl {problem.next_step}") == ["hsmctl", "chmod", "700", str(folder)]

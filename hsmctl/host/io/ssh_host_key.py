@@ -252,7 +252,7 @@ def _check_changed(
     if line is None:
         return
     why = f"{sent_key}, but {line.place} has {line.key.fingerprint}: the host key has changed"
-    remove_command = f"ssh-keygen -R {shlex.quote(known_name(settings))} -f {shlex.quote(str(line.file))}"
+    remove_command = shell_line(t"ssh-keygen -R {known_name(settings)} -f {line.file}")
     fix = f"remove the old key: {remove_command}" if line.file else "correct what KnownHostsCommand prints"
     raise Denied(what, why, f"find out why it changed, then {fix}")
 
@@ -274,7 +274,8 @@ def _why_unknown(settings: SshSettings, known_hosts: Sequence[KnownHost], *, cer
 def _add_command(settings: SshSettings, host_key: HostKey) -> str:
     """The command that adds a key to known_hosts."""
     file = settings.new_host_keys or next(iter(settings.known_hosts), Path.home() / ".ssh" / "known_hosts")
-    command = f"echo {shlex.quote(f'{known_name(settings)} {host_key}')} >> {shlex.quote(str(file))}"
+    entry = f"{known_name(settings)} {host_key}"
+    command = t"echo {entry} >> {file}"
     if file.parent.is_dir():
-        return command
-    return f"mkdir -p -m 700 {shlex.quote(str(file.parent))} && {command}"
+        return shell_line(command)
+    return shell_line(t"mkdir -p -m 700 {file.parent} && {command}")

@@ -5,7 +5,6 @@ The host needs python-pkcs11 but may have no package index. So the wheels are re
 """
 
 import hashlib
-import shlex
 import shutil
 import subprocess
 import sys
@@ -16,6 +15,7 @@ from pathlib import Path
 from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Conflict, Unreachable, UsageError, file_errors, reason
 from hsmctl.base.secret import redact
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, answer_timeout
 from hsmctl.host.rules.wheels import Wheel, WheelSet
@@ -89,5 +89,5 @@ def _read_wheel(wheel: Wheel, wheel_set: WheelSet, folder: Path) -> bytes:
 
 def _download_elsewhere_hint(wheel_set: WheelSet) -> str:
     requirements = (wheel.requirement for wheel in wheel_set.wheels)
-    download = shlex.join(("pip", "download", *wheel_set.pip_options, "--dest=wheels", *requirements))
+    download = shell_line(t"pip download {wheel_set.pip_options} --dest=wheels {requirements}")
     return f"add --wheels FOLDER, with the folder that this makes on a machine with a package index: {download}"

@@ -4,7 +4,6 @@ They need no configured context, and pass the work to `LabRunner`.
 """
 
 import json
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -14,7 +13,7 @@ from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.shell_lines import posix_line
+from hsmctl.base.shell_lines import posix_line, shell_line
 from hsmctl.base.text_format import pluralize
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import Rare
@@ -206,7 +205,7 @@ def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
 
 def _describe_client_host(client: LabClientHost) -> str:
     """Return the SSH command for a running client host, or else its state."""
-    ssh_command = f"ssh -F {shlex.quote(client.ssh_config)} {shlex.quote(client.name)}"
+    ssh_command = shell_line(t"ssh -F {client.ssh_config} {client.name}")
     texts_by_state = {
         "running": ssh_command,
         "missing": "no sshd on this machine; install the package openssh-server",

@@ -14,13 +14,13 @@ from dataclasses import dataclass
 from functools import partial
 from glob import glob
 from pathlib import Path
-from shlex import quote
 from tempfile import TemporaryFile
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import HsmctlError, reason
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_format import list_numbers
 from hsmctl.base.typed_json import read_member
 from hsmctl.state.io.journal_file import FileJournal
@@ -105,25 +105,21 @@ def _check_disk(folder: Path) -> Iterator[StateProblem]:
     if disk.f_flag & os.ST_RDONLY:
         yield StateProblem(says=f"{folder} is on a read-only file system", next_step="set HSMCTL_STATE_HOME")
     elif disk.f_bavail * disk.f_frsize < _LEAST_FREE:
-        yield StateProblem(says=f"the disk of {folder} is full", next_step=f"df -h {quote(str(folder))}")
+        yield StateProblem(says=f"the disk of {folder} is full", next_step=shell_line(t"df -h {folder}"))
 
 
 def _check_permissions(path: Path, mode: int) -> Iterator[StateProblem]:
     """Yield a problem unless the path belongs to this user, who has the permissions `mode`, and nobody else has any."""
     status = path.stat()
-    name = quote(str(path))
+    chmod = shell_line(t"chmod {mode:o} {path}")
     if status.st_uid != os.geteuid():
         yield StateProblem(
-            says=f"{path} belongs to user id {status.st_uid}", next_step=f"chown -R {os.geteuid()} {name}"
+            says=f"{path} belongs to user id {status.st_uid}", next_step=shell_line(t"chown -R {os.geteuid()} {path}")
         )
     elif stat.S_IMODE(status.st_mode) & 0o077:
-        yield StateProblem(
-            says=f"other users can open {path}", next_step=f"chmod {mode:o} {name}", repair=partial(path.chmod, mode)
-        )
+        yield StateProblem(says=f"other users can open {path}", next_step=chmod, repair=partial(path.chmod, mode))
     elif status.st_mode & mode != mode:
-        yield StateProblem(
-            says=f"{path} is not writable", next_step=f"chmod {mode:o} {name}", repair=partial(path.chmod, mode)
-        )
+        yield StateProblem(says=f"{path} is not writable", next_step=chmod, repair=partial(path.chmod, mode))
 
 
 def _check_journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
@@ -185,9 +181,8 @@ def _damage_problem(path: Path, says: str) -> StateProblem:
     precaution = (
         Command("sync check", cluster=SAME_CLUSTER) + "; if the HSMs agree: " if path.parent.name == "holds" else ""
     )
-    return StateProblem(
-        says=f"{path} {says}", next_step=precaution + f"mv {quote(str(path))} {quote(f'{path}.damaged')}"
-    )
+    new_path = f"{path}.damaged"
+    return StateProblem(says=f"{path} {says}", next_step=precaution + shell_line(t"mv {path} {new_path}"))
 
 
 def _version_of_document(path: Path) -> object:
