@@ -48,7 +48,7 @@ def frame_in(module):
     return SimpleNamespace(f_globals={"__name__": module}, f_lineno=7)
 
 
-@pytest.mark.parametrize("text", [STATUS, "run " + STATUS, AwsCommand("sts get-caller-identity")])
+@pytest.mark.parametrize("text", [STATUS, "run " + STATUS, AwsCommand(t"sts get-caller-identity")])
 def test_an_f_string_of_the_product_must_not_take_a_command_without_context(text):
     assert flattening_fault(text, frame_in("hsmctl.status")).startswith("hsmctl.status:7")
 

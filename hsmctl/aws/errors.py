@@ -98,7 +98,7 @@ _S3_TRANSIENT = frozenset(
 _PROFILE_HINT = "correct the profile in ~/.aws/config"
 _REGION_HINT = "enable the region in the AWS console (Account, AWS Regions), or leave it out"
 _CREDENTIALS_HINT = (
-    "check the context's access key; for a profile: " + ShellCommand("aws sso login") + ", or aws configure"
+    "check the context's access key; for a profile: " + ShellCommand(t"aws sso login") + ", or aws configure"
 )
 FIX = "hsmctl:fix"
 """The key under which `sign_in.py` adds a hint to AWS's error response: how to replace the refused credentials."""
@@ -150,7 +150,7 @@ def aws_errors(action: str) -> Iterator[None]:
     except boto.ConfigParseError as error:
         raise invalid_aws_file(error.kwargs["path"], dict(error.kwargs)["error"]) from error
     except boto.ProfileNotFound as error:
-        raise UsageError("AWS configuration", one_line(error), LiteralAwsCommand("configure list-profiles")) from error
+        raise UsageError("AWS configuration", one_line(error), LiteralAwsCommand(t"configure list-profiles")) from error
     except (boto.InvalidConfigError, boto.UnknownCredentialError) as error:
         raise UsageError("AWS configuration", one_line(error), _PROFILE_HINT) from error
     except boto.MissingDependencyException as error:

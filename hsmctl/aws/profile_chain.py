@@ -10,7 +10,7 @@ from typing import Any, Self
 
 from hsmctl.aws.role_cache import FOLDER
 from hsmctl.base.command import LiteralAwsCommand, ShellCommand
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.shell_lines import shell_line
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,8 +39,8 @@ class ProfileChain:
 
     @property
     def source(self) -> str:
-        """The name of the last profile, quoted for a shell."""
-        return shell_word(list(self.profiles)[-1])
+        """The name of the last profile."""
+        return list(self.profiles)[-1]
 
     @property
     def uses_sso(self) -> bool:
@@ -52,16 +52,18 @@ class ProfileChain:
         """The hint on how to get new credentials for the last profile."""
         settings = list(self.profiles.values())[-1]
         if self.uses_sso:
-            return LiteralAwsCommand(f"sso login --profile {self.source}")
+            return LiteralAwsCommand(t"sso login --profile {self.source}")
         if "login_session" in settings:
-            return LiteralAwsCommand(f"login --profile {self.source}")
+            return LiteralAwsCommand(t"login --profile {self.source}")
         if "credential_process" in settings:
-            return f"run the credential_process of profile {self.source} in a shell, and correct what it reports"
+            return shell_line(
+                t"run the credential_process of profile {self.source} in a shell, and correct what it reports"
+            )
         if "aws_access_key_id" in settings:
-            return f"renew the access key of profile {self.source} in ~/.aws/credentials"
+            return shell_line(t"renew the access key of profile {self.source} in ~/.aws/credentials")
         if "role_arn" in settings:
-            return f"check the source of the credentials of profile {self.source} in ~/.aws/config"
-        configure = ShellCommand("aws configure sso")
+            return shell_line(t"check the source of the credentials of profile {self.source} in ~/.aws/config")
+        configure = ShellCommand(t"aws configure sso")
         return "choose a profile that has credentials, or make one: " + configure + ", or aws configure"
 
     def refusal_hint(self, method: str) -> str:

@@ -19,7 +19,6 @@ from hsmctl.base.command import AwsCommand, Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind, aws_source
 from hsmctl.base.secret_names import without_version
-from hsmctl.base.text_format import shell_word
 
 if TYPE_CHECKING:
     from hsmctl.aws.session import Aws
@@ -294,10 +293,10 @@ class AwsPassword:
         return self._other_region or self._aws.plane.region
 
     def _too_many_labels_hint(self) -> str:
-        secret = f"--secret-id {shell_word(self._name)}"
-        describe = AwsCommand(f"secretsmanager describe-secret {secret}", region=self._region)
-        label = "--version-stage LABEL --remove-from-version-id ID"
-        remove = AwsCommand(f"secretsmanager update-secret-version-stage {secret} {label}", region=self._region)
+        secret = t"--secret-id {self._name}"
+        describe = AwsCommand(t"secretsmanager describe-secret {secret}", region=self._region)
+        label = t"--version-stage LABEL --remove-from-version-id ID"
+        remove = AwsCommand(t"secretsmanager update-secret-version-stage {secret} {label}", region=self._region)
         return (
             "a secret has at most 20 labels. Move to a new secret with user change-password --sink WHERE, or remove a "
             "label replaced-TIME that is older than every backup: " + describe + ", then " + remove

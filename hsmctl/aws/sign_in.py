@@ -36,6 +36,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import FanOut
 from hsmctl.base.progress import waiting_on
 from hsmctl.base.secret import Prompt, Secret
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, deadline_for_answer, timed_out
 
 _FROM_FILES = ("shared-credentials-file", "config-file")
@@ -225,7 +226,7 @@ class SignIn(Credentials):
         code = error.response["Error"]["Code"]
         why = error.response["Error"].get("Message", code).rstrip(". ")
         if code == "ForbiddenException":
-            hint = f"check sso_account_id and sso_role_name of profile {self._chain.source}"
+            hint = shell_line(t"check sso_account_id and sso_role_name of profile {self._chain.source}")
             return Denied("IAM Identity Center denied the role", why, hint)
         if code in DENIED and overriding_policy(why):
             return convert_client_error("sts:AssumeRole", error, self._chain.renewal)

@@ -14,9 +14,11 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import dropwhile, groupby, takewhile
+from string.templatelib import Template
 from typing import Self
 
 from hsmctl.base.cluster_names import ClusterNames
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_format import shell_word
 
 type OptionValue = str | bool | tuple[str, ...]
@@ -254,19 +256,19 @@ class Command(Advice):
 
 
 class AwsCommand(Advice):
-    """A suggested command of the AWS CLI. `call` is what follows `aws`, quoted for a shell.
+    """A suggested command of the AWS CLI. `call` is what follows `aws`; its values are quoted by `shell_line`.
 
     Without a `region`, it runs in the context's region. With `other_account`, it gets the profile that is configured
     for that account, never the context's own profile.
     """
 
-    call: str
+    call: Template
     region: str
     other_account: str
     context: ShellContext | None
 
     def __new__(
-        cls, call: str, *, region: str = "", other_account: str = "", context: ShellContext | None = None
+        cls, call: Template, *, region: str = "", other_account: str = "", context: ShellContext | None = None
     ) -> Self:
         """Make the command and its text."""
         options = dict(context.aws_options) if context else {}
@@ -274,7 +276,7 @@ class AwsCommand(Advice):
             options["--region"] = region
         if context and other_account:
             options["--profile"] = context.profiles_by_account.get(other_account, "")
-        command = super().__new__(cls, " ".join(("aws", call, *map(_quote_word, _option_words(options)))))
+        command = super().__new__(cls, " ".join(("aws", shell_line(call), *map(_quote_word, _option_words(options)))))
         command.call = call
         command.region = region
         command.other_account = other_account
@@ -297,7 +299,11 @@ class LiteralAwsCommand(AwsCommand):
 
 
 class ShellCommand(Advice):
-    """A suggested command of another program, such as ssh. It is printed as it is, and ends its line."""
+    """A suggested command of another program, such as ssh. It gets no context, and ends its line."""
+
+    def __new__(cls, line: Template) -> Self:
+        """Make the command, with its values quoted by `shell_line`."""
+        return super().__new__(cls, shell_line(line))
 
 
 class OptionAdvice(Advice):

@@ -5,10 +5,12 @@ commands therefore name the extra's packages, and use the installer that made th
 """
 
 import re
-import shlex
 import shutil
 import sys
 from pathlib import Path
+from string.templatelib import Template
+
+from hsmctl.base.shell_lines import shell_line
 
 
 def system_install_command(*, apt: str, dnf: str, brew: str) -> str:
@@ -22,18 +24,17 @@ def system_install_command(*, apt: str, dnf: str, brew: str) -> str:
 
 def install_command(extra: str) -> str:
     """Return a command that installs the packages of an extra into this environment."""
-    return package_install_command(*packages(extra))
+    return shell_line(package_install_command(*packages(extra)))
 
 
-def package_install_command(*requirements: str) -> str:
+def package_install_command(*requirements: str) -> Template:
     """Return a command that installs Python packages into this environment."""
-    arguments = shlex.join(requirements)
     prefix = Path(sys.prefix)
     if (prefix / "pipx_metadata.json").exists():
-        return f"pipx inject {shlex.quote(prefix.name)} {arguments}"
+        return t"pipx inject {prefix.name} {requirements}"
     if (prefix / "uv-receipt.toml").exists():
-        return f"uv pip install --python {shlex.quote(sys.executable)} {arguments}"
-    return f"{shlex.quote(sys.executable)} -m pip install {arguments}"
+        return t"uv pip install --python {sys.executable} {requirements}"
+    return t"{sys.executable} -m pip install {requirements}"
 
 
 def packages(extra: str) -> list[str]:

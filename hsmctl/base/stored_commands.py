@@ -12,6 +12,7 @@ For example, "then run hsmctl sync check" is stored as the string "then run ", f
 import re
 import shlex
 from collections.abc import Iterator, Mapping
+from string.templatelib import Template
 from typing import Any
 
 from hsmctl.base.command import (
@@ -28,6 +29,7 @@ from hsmctl.base.command import (
     option_values,
     parts_of,
 )
+from hsmctl.base.shell_lines import shell_line
 
 _FIELD = "advice"
 _BLANKS = ("FILE", "KEY", "NAME", "NUMBER", "REASON", "TEXT")
@@ -98,7 +100,7 @@ def _encode_part(part: OptionValue | None) -> object:
                 "options": [[option, _encode_part(value)] for option, value in part.options.items()],
             }
         case AwsCommand():
-            return {"aws": part.call, "region": part.region, "account": part.other_account}
+            return {"aws": shell_line(part.call), "region": part.region, "account": part.other_account}
         case OptionAdvice():
             return {"text": part, "in_window": part.in_window}
         case Blank():
@@ -115,7 +117,7 @@ def _decode_part(stored: Any) -> Any:  # noqa: ANN401 - JSON
                 verb, *_decode_part(arguments), cluster=_decode_part(cluster), options=dict(_decode_part(options))
             )
         case {"aws": call, "region": region, "account": account}:
-            return AwsCommand(call, region=region, other_account=account)
+            return AwsCommand(Template(call), region=region, other_account=account)
         case {"text": text, "in_window": str(in_window)}:
             return OptionAdvice(text, in_window=in_window)
         case {"blank": word}:

@@ -259,7 +259,7 @@ class Backups(Service):
         warnings = (
             *self.failed_drill_warnings(backup),
             "to make it appear in the other accounts' lists, run: "
-            + AwsCommand("ram promote-resource-share-created-from-policy --resource-share-arn ARN"),
+            + AwsCommand(t"ram promote-resource-share-created-from-policy --resource-share-arn ARN"),
         )
         plan = self._sharing_plan(f"share {backup.backup_id}", backup, all_accounts, warnings, add=tuple(accounts))
         return replace(plan, is_redundant={*accounts} <= {*shared_with(policy)})

@@ -4,7 +4,6 @@ The leftovers are backups, stored passwords, security groups and their rules, an
 for the cluster.
 """
 
-import shlex
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, override
 
@@ -139,12 +138,12 @@ class Leftovers(Service):
         for group_id in group_ids:
             if group_id != cluster_group_id:
                 listing = AwsCommand(
-                    f"ec2 describe-security-group-rules --filters Name=group-id,Values={group_id}",
+                    t"ec2 describe-security-group-rules --filters Name=group-id,Values={group_id}",
                     region=cluster.region,
                 )
                 yield f"of {group_id} that name {cluster_group_id}; to find and revoke them: " + listing
         if cluster_group_id in group_ids:
-            command = AwsCommand(f"ec2 delete-security-group --group-id {cluster_group_id}", region=cluster.region)
+            command = AwsCommand(t"ec2 delete-security-group --group-id {cluster_group_id}", region=cluster.region)
             yield f"in its security group {cluster_group_id}; once no host is a member: " + command
 
     def _find_configured_hosts(self, cluster: Cluster) -> Iterator[str]:
@@ -218,5 +217,5 @@ def _password_removal_command(place: str, region: str) -> str:
     if where.startswith("arn:"):
         region = where.split(":")[3]
     if kind == "ssm":
-        return AwsCommand(f"ssm delete-parameter --name {shlex.quote(where)}", region=region)
-    return AwsCommand(f"secretsmanager delete-secret --secret-id {shlex.quote(where)}", region=region)
+        return AwsCommand(t"ssm delete-parameter --name {where}", region=region)
+    return AwsCommand(t"secretsmanager delete-secret --secret-id {where}", region=region)

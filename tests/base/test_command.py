@@ -62,7 +62,7 @@ def test_text_that_looks_like_a_command_is_none():
 
 @pytest.mark.parametrize(("account", "profile"), [("", " --profile ops"), ("222", " --profile network"), ("333", "")])
 def test_an_aws_command_gets_the_profile_of_its_own_account_only(account, profile):
-    command = AwsCommand("ec2 describe-vpcs", region="us-east-1", other_account=account)
+    command = AwsCommand(t"ec2 describe-vpcs", region="us-east-1", other_account=account)
     assert in_context(command, PROD) == f"aws ec2 describe-vpcs --region us-east-1{profile}"
 
 
@@ -138,7 +138,7 @@ def test_the_shared_check_finds_a_command_for_another_cluster(typed, above, argu
 
 def test_a_stored_sentence_keeps_its_commands():
     hold = Command("sync hold set", cluster=SAME_CLUSTER, options={"--reason": Blank("TEXT")})
-    text = "run " + hold + ", then " + AwsCommand("ec2 describe-vpcs") + ", or " + waive("--now")
+    text = "run " + hold + ", then " + AwsCommand(t"ec2 describe-vpcs") + ", or " + waive("--now")
     stored = json.loads(json.dumps(store_advice({"steps": [{"says": text}]}), sort_keys=True))
     assert stored["steps"] == [{"says": text}]
     read = restore_advice(stored, "c")["steps"][0]["says"]

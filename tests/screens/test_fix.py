@@ -96,7 +96,7 @@ async def test_a_command_that_no_screen_declares_opens_filled_in() -> None:
         await stage.sees("switch with :region ap-south-1 first")
 
 
-ALLOW = AwsCommand("ec2 authorize-security-group-ingress")
+ALLOW = AwsCommand(t"ec2 authorize-security-group-ingress")
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ ALLOW = AwsCommand("ec2 authorize-security-group-ingress")
         ("it is locked: " + parsed("user unlock bob") + ", then wait", "user unlock bob", "hsmctl user unlock bob"),
         ("id=$(" + ALLOW + ") && " + ALLOW + "  # a caution", "", f"id=$({ALLOW}) && {ALLOW}"),
         (ADD_CLIENT, "client add", "hsmctl config set clients.NAME.host HOST"),
-        (LiteralAwsCommand("ec2 create-nat-gateway help"), "", "aws ec2 create-nat-gateway help"),
+        (LiteralAwsCommand(t"ec2 create-nat-gateway help"), "", "aws ec2 create-nat-gateway help"),
         ("chmod 600 pin", "", "chmod 600 pin"),
     ],
 )

@@ -141,7 +141,7 @@ class AwsAssumptions:
         if placement.quota().documented or placement.hsm_quota().documented:
             says = "Service Quotas returned no values, so the documented defaults are used"
             return Tested(
-                FindingLevel.WARN, says, AwsCommand("service-quotas list-service-quotas --service-code cloudhsm")
+                FindingLevel.WARN, says, AwsCommand(t"service-quotas list-service-quotas --service-code cloudhsm")
             )
         return holds("Service Quotas has the quotas of clusters and HSMs")
 

@@ -26,7 +26,6 @@ from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.base.settings.hints import add_login, config_set
 from hsmctl.base.settings.values import did_you_mean
 from hsmctl.base.shell_lines import shell_line
-from hsmctl.base.text_format import shell_word
 
 _REGION = re.compile(r"[a-z]{2,4}(-[a-z]+)*-(central|(north|south)?(east|west)|north|south)-\d{1,2}")
 _CLUSTER = re.compile(r"cluster-[a-z0-9]+")
@@ -162,7 +161,7 @@ def _check_profile(name: str, environ: Mapping[str, str]) -> Iterator[SettingPro
         yield SettingProblem("profile", str(error), error.hint, is_outside=True)
         return
     if name not in profiles:
-        hint = did_you_mean(name, profiles) or LiteralAwsCommand(f"configure --profile {shell_word(name)}")
+        hint = did_you_mean(name, profiles) or LiteralAwsCommand(t"configure --profile {name}")
         yield SettingProblem("profile", f"there is no AWS profile {name!r}", hint, is_outside=True)
 
 

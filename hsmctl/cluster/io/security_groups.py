@@ -189,7 +189,7 @@ def revoke_command(cluster: Cluster, added: InboundRule) -> str:
     """Return the AWS CLI's command that takes back a rule which `admit` has added."""
     rule = json.dumps([_ip_permission(added.peer, added.description)], separators=(",", ":"))
     return AwsCommand(
-        f"ec2 revoke-security-group-ingress --group-id {cluster.security_group} --ip-permissions '{rule}'",
+        t"ec2 revoke-security-group-ingress --group-id {cluster.security_group} --ip-permissions {rule}",
         region=cluster.region,
     )
 

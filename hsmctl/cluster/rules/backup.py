@@ -151,7 +151,7 @@ def _deletion_check(backup: Backup, objection: str, why_safe: str, fix: str) -> 
 
 def aws_delete_command(backup_id: str, region: str) -> str:
     """Return the AWS CLI's command to delete a backup, which is left to the operator if no HSM has the keys."""
-    return AwsCommand(f"cloudhsmv2 delete-backup --backup-id {backup_id}", region=region)
+    return AwsCommand(t"cloudhsmv2 delete-backup --backup-id {backup_id}", region=region)
 
 
 def check_backup_age(

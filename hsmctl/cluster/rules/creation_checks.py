@@ -80,7 +80,7 @@ def subnet_checks(
             [subnet_id for subnet_id in wanted if subnet_id not in existing_ids],
             what="the subnets exist",
             problem="unknown subnets",
-            fix=AwsCommand("ec2 describe-subnets"),
+            fix=AwsCommand(t"ec2 describe-subnets"),
         ),
         _no_offenders_check(
             different_vpcs,

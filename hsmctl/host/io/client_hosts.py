@@ -18,6 +18,7 @@ from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Conflict, NotFound, TimedOut, Unreachable, UsageError
 from hsmctl.base.progress import waiting_on
 from hsmctl.base.settings.hints import add_login
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.time_limit import deadline_for_answer, more_time, timed_out
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
@@ -197,7 +198,7 @@ class HostConnections:
                 return ExecHost(name, open_ssh, deadline)
             raise
         note.clear()
-        ssh_command = f"{routes.ssh_program(address)} {shlex.join(destination(address, self._ssh_config))}"
+        ssh_command = shell_line(t"{routes.ssh_program(address)} {destination(address, self._ssh_config)}")
         return SshHost(name, ssh_command, connection, partial(routes.connect, address))
 
 

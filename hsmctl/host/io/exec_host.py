@@ -11,7 +11,6 @@ host without python3 does each shell need a session of its own.
 import os
 import re
 import selectors
-import shlex
 import signal
 import subprocess
 import threading
@@ -56,7 +55,7 @@ class ExecHost:
         self._command = tuple(command)
         if PurePosixPath(command[-1]).name not in _SHELLS:
             self._command += ("sh",)
-        no_shell_fix = "this must print ok: " + ShellCommand(f"echo echo ok | {shlex.join(self._command)}")
+        no_shell_fix = "this must print ok: " + ShellCommand(t"echo echo ok | {self._command}")
         terminal_fix = "use -i without -t"
         self._sessions = FramedShells(name, self._start_session, no_shell_fix, terminal_fix)
         self._shells = self._sessions

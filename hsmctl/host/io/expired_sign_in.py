@@ -31,6 +31,6 @@ def renewal_hint(complaint: str, command_line: str) -> str:
     if not is_sso:
         return chain.renewal
     if name or chain.uses_sso:
-        return LiteralAwsCommand(f"sso login --profile {chain.source}")
-    login = LiteralAwsCommand("sso login --profile PROFILE")
+        return LiteralAwsCommand(t"sso login --profile {chain.source}")
+    login = LiteralAwsCommand(t"sso login --profile PROFILE")
     return "sign in with the profile that the command uses, such as that of a kubeconfig: " + login

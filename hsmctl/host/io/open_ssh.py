@@ -11,6 +11,7 @@ it.
 import shlex
 import subprocess
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 from hsmctl.base.command import ShellCommand
@@ -45,8 +46,8 @@ def has_control_master(address: SshAddress, config: Path | None, deadline: float
     return check.returncode == 0
 
 
-def exec_hint(client: str, address: SshAddress, config: Path | None, ssh_program: str) -> str:
+def exec_hint(client: str, address: SshAddress, config: Path | None, ssh_program: Sequence[str]) -> str:
     """Return a hint on how to open a control master with `ssh`, and set the client's `exec` to use it."""
     words = ("-S", _CONTROL_PATH, *destination(address, config))
-    advice = "if ssh can log in, run " + ShellCommand(f"{ssh_program} -fNM {shlex.join(words)}") + ", then: "
+    advice = "if ssh can log in, run " + ShellCommand(t"{ssh_program} -fNM {words}") + ", then: "
     return advice + set_client(client, exec=shlex.join(("ssh", "-T", *words)))

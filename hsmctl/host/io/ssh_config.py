@@ -12,7 +12,6 @@ import getpass
 import hashlib
 import os
 import re
-import shlex
 import shutil
 import socket
 import subprocess
@@ -155,15 +154,20 @@ class SshSettings:
     """The file to which a new host key is to be added."""
     tokens: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
     """The values of the %-tokens."""
-    ssh_arguments: str = field(default="", compare=False)
-    """The quoted arguments with which `ssh` gets these settings, for advice."""
-    ssh_program: str = field(default="ssh", compare=False)
+    ssh_arguments: tuple[str, ...] = field(default=(), compare=False)
+    """The arguments with which `ssh` gets these settings, for advice."""
+    ssh_program: tuple[str, ...] = field(default=("ssh",), compare=False)
     """How advice starts `ssh`: behind the variables that hsmctl sets for a ProxyCommand, if the route has one."""
+
+    @property
+    def settings_command(self) -> str:
+        """The command that prints these settings."""
+        return shell_line(t"ssh -G {self.ssh_arguments}")
 
     @property
     def verbose_login(self) -> ShellCommand:
         """The command that shows how the connection fails."""
-        return ShellCommand(f"{self.ssh_program} -v {self.ssh_arguments}")
+        return ShellCommand(t"{self.ssh_program} -v {self.ssh_arguments}")
 
     def __str__(self) -> str:
         return f"{self.user}@{self.hostname}:{self.port}"
@@ -314,7 +318,7 @@ def _build_settings(
         own_known_hosts=own_known_hosts,
         new_host_keys=next(iter(user_key_files), own_known_hosts),
         tokens=token_values,
-        ssh_arguments=shlex.join(destination(address, config)),
+        ssh_arguments=tuple(destination(address, config)),
     )
 
 

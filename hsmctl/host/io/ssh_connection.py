@@ -7,7 +7,6 @@ twenty clients behind one bastion need one login there. That connection is close
 
 import math
 import os
-import shlex
 import signal
 import socket
 import subprocess
@@ -140,11 +139,11 @@ class SshRoutes:
         self._shared: dict[_Route, _SharedConnection] = {}
         self._behind_proxy: set[SshAddress] = set()
 
-    def ssh_program(self, address: SshAddress) -> str:
+    def ssh_program(self, address: SshAddress) -> tuple[str, ...]:
         """Return how advice starts `ssh` for a host that was tried, so that a ProxyCommand gets the same variables."""
         if address not in self._behind_proxy:
-            return "ssh"
-        return shlex.join((*_without_needless_unsets(self.env_command), "ssh"))
+            return ("ssh",)
+        return (*_without_needless_unsets(self.env_command), "ssh")
 
     def connect(self, address: SshAddress, deadline: float, *, extendable: bool = False) -> SshConnection:
         """Connect to a host, through its jump hosts. With `extendable`, each ConnectTimeout extends the deadline.
@@ -174,7 +173,7 @@ class SshRoutes:
         hops += len(settings.proxy_jump)
         if hops > MAX_HOPS:
             why = f"its configuration has more than {MAX_HOPS - 1} jump hosts, or a loop"
-            raise UsageError(f"no route to {address.host}", why, f"ssh -G {settings.ssh_arguments}")
+            raise UsageError(f"no route to {address.host}", why, settings.settings_command)
         first, *others = settings.proxy_jump
         later_jumps = (self._config.settings(other, deadline) for other in others)
         return (*self._route(first, deadline, hops), *later_jumps, settings)

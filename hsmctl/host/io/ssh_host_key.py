@@ -103,7 +103,7 @@ def command_lines(settings: SshSettings, host_key: HostKey | None, deadline: flo
     except subprocess.TimeoutExpired as error:
         raise Unreachable(what, "it timed out", shlex.join(command)) from error
     except OSError as error:
-        raise UsageError(what, f"{command[0]}: {error.strerror}", f"ssh -G {settings.ssh_arguments}") from error
+        raise UsageError(what, f"{command[0]}: {error.strerror}", settings.settings_command) from error
     if run.returncode:
         why = f"it failed with status {run.returncode}"
         last_message = run.stderr.decode(errors="replace").strip().rpartition("\n")[2]
@@ -119,9 +119,9 @@ def _known_hosts_command(settings: SshSettings, host_key: HostKey | None) -> lis
     try:
         program, *words = shlex.split(settings.known_hosts_command)
     except ValueError as error:
-        raise UsageError("KnownHostsCommand", str(error), f"ssh -G {settings.ssh_arguments}") from error
+        raise UsageError("KnownHostsCommand", str(error), settings.settings_command) from error
     if not program.startswith("/"):
-        raise UsageError("KnownHostsCommand", f"{program} is not an absolute path", f"ssh -G {settings.ssh_arguments}")
+        raise UsageError("KnownHostsCommand", f"{program} is not an absolute path", settings.settings_command)
     return [program, *(expand_tokens(word, tokens) for word in words)]
 
 

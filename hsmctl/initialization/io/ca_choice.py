@@ -11,8 +11,8 @@ from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.output_files import check_outputs, write_output
 from hsmctl.base.pem import pem_blocks, read_certificates
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, read_secret
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_file import read_bytes
-from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
 from hsmctl.cluster.output_kinds import NEW_CA_FILE, NEW_CA_KEY
@@ -54,10 +54,12 @@ def _check_encrypted(path: str) -> None:
     if "PRIVATE KEY-----" not in pem:
         raise Denied("cannot decrypt the CA's key", f"{path} holds no private key in PEM", "check the path")
     if "ENCRYPTED" not in pem:
-        encrypted = shell_word(f"{path}.encrypted")
+        encrypted = f"{path}.encrypted"
         why = "it is not encrypted, so anyone who can read the file could sign cluster certificates"
-        encrypt = ShellCommand(f"openssl pkcs8 -topk8 -in {shell_word(path)} -out {encrypted}")
-        raise Conflict("the CA's key is refused", why, "run " + encrypt + f", then use --ca-key {encrypted}")
+        encrypt = ShellCommand(t"openssl pkcs8 -topk8 -in {path} -out {encrypted}")
+        raise Conflict(
+            "the CA's key is refused", why, "run " + encrypt + shell_line(t", then use --ca-key {encrypted}")
+        )
 
 
 def _has_new_key(choice: CaChoice) -> bool:

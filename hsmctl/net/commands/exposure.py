@@ -209,6 +209,7 @@ def _document(exposed: Exposure, registered: tuple[str, ...]) -> NetExposure:
 
 def _source_row(access: AccessFound) -> SourceRow:
     group_ids = access.group_ids
+    group_filter = f"Name=group-id,Values={','.join(group_ids)}"
     uncertainty = None
     if access.why:
         uncertainty = finding_row(access.why)
@@ -222,7 +223,7 @@ def _source_row(access: AccessFound) -> SourceRow:
         hsms=tuple(dict.fromkeys(hsm for hsm, _ in access.reaches)),
         ports=tuple(dict.fromkeys(port for _, port in access.reaches)),
         let_in_by=group_ids,
-        fix=AwsCommand(f"ec2 describe-security-group-rules --filters Name=group-id,Values={','.join(group_ids)}"),
+        fix=AwsCommand(t"ec2 describe-security-group-rules --filters {group_filter}"),
         why=uncertainty,
         holds_group=access.holds_group or None,
     )

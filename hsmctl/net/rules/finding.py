@@ -9,7 +9,6 @@ healthy one. In the codes, RT is a route table, PCX a VPC peering, SG a security
 virtual private gateway, DX Direct Connect and CVPN Client VPN.
 """
 
-import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -20,6 +19,7 @@ from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Blank, Command, Litera
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState, Scale
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_format import pluralize
 from hsmctl.net.rules.cidr import Cidr, collapse
 
@@ -264,7 +264,7 @@ class FixStep(NamedTuple):
 
     def with_number(self, number: int) -> AwsCommand:
         """Return the command with this rule number."""
-        return AwsCommand(f"{self.command.call} --rule-number {number}")
+        return AwsCommand(t"{self.command.call} --rule-number {number}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -310,7 +310,7 @@ class NetFinding:
     @property
     def only_shows_details(self) -> bool:
         """Return whether its fix is a command that changes nothing."""
-        return isinstance(self.fix, AwsCommand) and self.fix.call.split()[1].startswith(
+        return isinstance(self.fix, AwsCommand) and shell_line(self.fix.call).split()[1].startswith(
             ("describe-", "get-", "search-")
         )
 
@@ -495,7 +495,7 @@ def verdict_of(findings: Iterable[NetFinding]) -> NetVerdict:
 
 def aws_command(*words: str) -> AwsCommand:
     """Return an AWS CLI command, quoted for a shell: ids in a snapshot file may contain any text."""
-    return AwsCommand(shlex.join(words))
+    return AwsCommand(t"{words}")
 
 
 def merge_parts(name: str, parts: Mapping[Cidr, PairResult]) -> PairResult:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from hsmctl.base.command import AwsCommand
+from hsmctl.base.shell_lines import posix_line
 from hsmctl.net.rules.acl import AclRule
 from hsmctl.net.rules.cidr import Cidr, PrefixMap
 from hsmctl.net.rules.client_vpn import ClientVpnRoute
@@ -45,7 +46,7 @@ class FixCall:
     @classmethod
     def parse(cls, command: AwsCommand, client_range: Cidr | None) -> FixCall:
         """Split a command; several values of one option are joined with spaces."""
-        _, verb, *words = shlex.split(command.call)
+        _, verb, *words = shlex.split(posix_line(command.call))
         values: dict[str, list[str]] = {}
         current: list[str] = []
         needs_value = False  # an id in a snapshot file may look like an option

@@ -534,7 +534,7 @@ def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: End
 def not_connected_finding(snapshot: Snapshot, vpc_id: str, other_network: str) -> NetFinding:
     """Return a finding that nothing connects the VPC with another VPC or an on-premises network."""
     sentence = f"{vpc_id} and {other_network} are not connected by peering, transit gateway, VPN or Direct Connect."
-    fix: str | list[FixStep] = LiteralAwsCommand("ec2 create-vpn-connection help")
+    fix: str | list[FixStep] = LiteralAwsCommand(t"ec2 create-vpn-connection help")
     if other_network.startswith("vpc-"):
         fix = [request_peering(_peering_side(snapshot, vpc_id), _peering_side(snapshot, other_network))]
         sentence += NEXT_STEPS
@@ -628,7 +628,7 @@ def _no_link_finding(snapshot: Snapshot, vgw_id: str) -> NetFinding:
         Direction.BOTH,
         f"{vgw_id} has no VPN connection, virtual interface or Direct Connect gateway association.",
         evidence=(vgw_id,),
-        fix=LiteralAwsCommand("ec2 create-vpn-connection help"),
+        fix=LiteralAwsCommand(t"ec2 create-vpn-connection help"),
     )
 
 

@@ -182,5 +182,5 @@ def _no_interface_finding(association: Association, kind: str, interfaces: Seque
         Direction.BOTH,
         f"{association.gateway_id} has no {kind} virtual interface{others}, and {association.associated_id} needs one.",
         evidence=(association.gateway_id, association.associated_id, *(interface.id for interface in interfaces)),
-        fix=LiteralAwsCommand(f"directconnect create-{kind}-virtual-interface help"),
+        fix=LiteralAwsCommand(t"directconnect create-{kind}-virtual-interface help"),
     )

@@ -89,7 +89,7 @@ def check_state(peering: Peering, direction: Direction) -> NetFinding | None:
             direction,
             f"{peering.id} failed: {overlaps[0][0]} and {overlaps[0][1]} overlap, so these VPCs cannot be peered.",
             evidence=(peering.id, *(side.vpc_id for side in peering.sides)),
-            fix=LiteralAwsCommand("ec2 create-transit-gateway-vpc-attachment help"),
+            fix=LiteralAwsCommand(t"ec2 create-transit-gateway-vpc-attachment help"),
         )
     requester, accepter = peering.sides
     sentence = f"{peering.id} is {peering.status}."
@@ -131,7 +131,7 @@ def check_far_end(peering: Peering, near_vpc: str, destination: Endpoint, direct
             f"{peering.id} ends in {far_vpc}: it does not connect {near_vpc} with {destination.name},"
             " which is outside AWS.",
             evidence=(peering.id, far_vpc),
-            fix=LiteralAwsCommand("ec2 create-transit-gateway-vpc-attachment help"),
+            fix=LiteralAwsCommand(t"ec2 create-transit-gateway-vpc-attachment help"),
         )
     if far_vpc != destination.vpc_id:
         return make_finding(

@@ -98,7 +98,7 @@ def report_shadowed_route(table: RouteTable, choice: RouteChoice, direction: Dir
 def local_route_captures(vpc_id: str, cidr: Cidr | None, destination: Endpoint, direction: Direction) -> NetFinding:
     """Report that the local route takes all addresses of the VPC's range, although another network has them too."""
     where = f"{cidr or 'a range'} of {vpc_id}"
-    fix = LiteralAwsCommand("ec2 create-nat-gateway help")
+    fix = LiteralAwsCommand(t"ec2 create-nat-gateway help")
     evidence = [vpc_id]
     if cidr is not None:
         evidence.append(str(cidr))

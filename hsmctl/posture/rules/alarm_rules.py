@@ -6,6 +6,7 @@ An alarm counts only if it can fire and its notification reaches somebody.
 import operator
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from string.templatelib import Template
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.denials import denial_hint
@@ -191,7 +192,7 @@ def _create_alarm_commands(metric: _Metric, alarms: Sequence[MetricAlarm], facts
         if recipient == Recipient(arn=recipient.arn) and ":sns:" in recipient.arn
     )
     topic = next(working_topics, "")
-    topic_commands = list[str]()
+    topic_commands = list[Template]()
     if not topic:
         topic, topic_commands = _new_topic("cloudhsm-alarms", cluster.region, facts.account)
     is_bad_when_high = metric.bad > metric.good
@@ -200,18 +201,18 @@ def _create_alarm_commands(metric: _Metric, alarms: Sequence[MetricAlarm], facts
     return aws(
         cluster.region,
         *topic_commands,
-        f"cloudwatch put-metric-alarm --alarm-name {cluster.cluster_id}-{metric.name} --namespace AWS/CloudHSM "
-        f"--metric-name {metric.name} --dimensions Name=ClusterId,Value={cluster.cluster_id} --statistic {statistic} "
-        f"--period 300 --evaluation-periods 1 --threshold {metric.threshold} "
-        f"--comparison-operator {side}ThanOrEqualToThreshold --alarm-actions {topic}",
+        t"cloudwatch put-metric-alarm --alarm-name {cluster.cluster_id}-{metric.name} --namespace AWS/CloudHSM "
+        t"--metric-name {metric.name} --dimensions Name=ClusterId,Value={cluster.cluster_id} --statistic {statistic} "
+        t"--period 300 --evaluation-periods 1 --threshold {metric.threshold} "
+        t"--comparison-operator {side}ThanOrEqualToThreshold --alarm-actions {topic}",
     )
 
 
-def _new_topic(name: str, region: str, account: str) -> tuple[str, list[str]]:
+def _new_topic(name: str, region: str, account: str) -> tuple[str, list[Template]]:
     """Return the ARN of a new SNS topic, and the commands that create it and subscribe an email address."""
     topic = arn("sns", region, account, name)
-    subscribe = f"sns subscribe --topic-arn {topic} --protocol email --notification-endpoint EMAIL"
-    return topic, [f"sns create-topic --name {name}", subscribe]
+    subscribe = t"sns subscribe --topic-arn {topic} --protocol email --notification-endpoint EMAIL"
+    return topic, [t"sns create-topic --name {name}", subscribe]
 
 
 @account_rule(
@@ -288,8 +289,8 @@ def _create_event_rule_commands(watches: Sequence[EventWatch], facts: AccountFac
     commands = aws(
         facts.region,
         *topic_commands,
-        f"sns set-topic-attributes --topic-arn {topic} --attribute-name Policy --attribute-value {policy}",
-        f"events put-rule --name {name} --event-pattern {pattern} --state ENABLED",
-        f"events put-targets --rule {name} --targets Id={name},Arn={topic}",
+        t"sns set-topic-attributes --topic-arn {topic} --attribute-name Policy --attribute-value {policy}",
+        t"events put-rule --name {name} --event-pattern {pattern} --state ENABLED",
+        t"events put-targets --rule {name} --targets Id={name},Arn={topic}",
     )
     return commands + f"  # if a rule or topic {name} exists, this replaces its pattern or policy"

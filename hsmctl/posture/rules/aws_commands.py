@@ -1,13 +1,13 @@
 """Builds the AWS CLI commands that posture rules suggest as fixes. hsmctl prints them, and never runs them."""
 
 import json
+from string.templatelib import Template
 
 from hsmctl.aws.partition import partition_of
 from hsmctl.base.command import AwsCommand, join_text
-from hsmctl.base.text_format import shell_word
 
 
-def aws(region: str, *commands: str) -> str:
+def aws(region: str, *commands: Template) -> str:
     """Return AWS CLI commands as one shell line that stops at the first failure.
 
     Args:
@@ -25,12 +25,12 @@ def arn(service: str, region: str, account: str, resource: str) -> str:
 
 
 def json_argument(value: object) -> str:
-    """Return the value as JSON, quoted as one argument for a shell."""
-    return shell_word(json.dumps(value, separators=(",", ":"), default=str))
+    """Return the value as compact JSON, for an argument of a command."""
+    return json.dumps(value, separators=(",", ":"), default=str)
 
 
 def policy_argument(*statements: dict[str, object]) -> str:
-    """Return a resource policy that allows these statements, quoted as one argument for a shell."""
+    """Return a resource policy that allows these statements, as compact JSON."""
     return json_argument(
         {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", **statement} for statement in statements]}
     )

@@ -144,7 +144,7 @@ def check_sharing(shares: BackupSharing, facts: ClusterFacts) -> Iterator[Postur
         if account.isdigit():
             return Command("backup unshare", backup, cluster=None, options={"--with": account})
         resource = arn("cloudhsm", region, facts.account, f"backup/{backup}")
-        return aws(region, f"cloudhsmv2 delete-resource-policy --resource-arn {resource}")
+        return aws(region, t"cloudhsmv2 delete-resource-policy --resource-arn {resource}")
 
     shared = (
         broken(f"{backup} is shared with {account}", account, unshare_command(backup, account))

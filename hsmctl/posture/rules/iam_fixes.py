@@ -4,13 +4,11 @@ A fix is a command only if it locks out nobody who could use MFA. Services and f
 roles get advice in words.
 """
 
-import json
-import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from hsmctl.base.command import AwsCommand, join_text
-from hsmctl.base.text_format import shell_word
+from hsmctl.posture.rules.aws_commands import json_argument
 from hsmctl.posture.rules.iam_access import grants
 from hsmctl.posture.rules.iam_conditions import matches_wildcards
 from hsmctl.posture.rules.iam_reach import AccessPath, PrincipalReach
@@ -89,10 +87,8 @@ def role_fix(role: Principal, path: AccessPath, reach: PrincipalReach) -> str:
             who = "its caller"
         return f"{narrowing_advice(role, path)}; requiring MFA could lock out {who}"
     statements = [_with_mfa(statement) for statement in as_list(role.trust_policy["Statement"])]
-    document = _quote_json({**role.trust_policy, "Statement": statements})
-    return AwsCommand(
-        f"iam update-assume-role-policy --role-name {shell_word(role.own_name)} --policy-document {document}"
-    )
+    document = json_argument({**role.trust_policy, "Statement": statements})
+    return AwsCommand(t"iam update-assume-role-policy --role-name {role.own_name} --policy-document {document}")
 
 
 def narrowing_advice(principal: Principal, path: AccessPath) -> str:
@@ -122,18 +118,18 @@ def profile_fix(instance_id: str, profile_arn: str) -> str:
     name = f"cloudhsm-client-{instance_id}"
     trust = {"Effect": "Allow", "Principal": {"Service": "ec2.amazonaws.com"}, "Action": "sts:AssumeRole"}
     reads = {"Effect": "Allow", "Action": "cloudhsm:DescribeClusters", "Resource": "*"}
-    profile = shell_word(profile_arn.rpartition("/")[2] or name)
+    profile = profile_arn.rpartition("/")[2] or name
     steps: list[str] = [
-        AwsCommand(f"iam create-role --role-name {name} --assume-role-policy-document {_quote_policy(trust)}"),
+        AwsCommand(t"iam create-role --role-name {name} --assume-role-policy-document {_policy_json(trust)}"),
         AwsCommand(
-            f"iam put-role-policy --role-name {name} --policy-name find-hsms --policy-document {_quote_policy(reads)}"
+            t"iam put-role-policy --role-name {name} --policy-name find-hsms --policy-document {_policy_json(reads)}"
         ),
-        *(() if profile_arn else (AwsCommand(f"iam create-instance-profile --instance-profile-name {name}"),)),
-        AwsCommand(f"iam add-role-to-instance-profile --instance-profile-name {profile} --role-name {name}"),
+        *(() if profile_arn else (AwsCommand(t"iam create-instance-profile --instance-profile-name {name}"),)),
+        AwsCommand(t"iam add-role-to-instance-profile --instance-profile-name {profile} --role-name {name}"),
     ]
     if not profile_arn:  # EC2 learns of a new profile after some seconds
-        associate = f"ec2 associate-iam-instance-profile --instance-id {instance_id}"
-        steps += ["sleep 10", AwsCommand(f"{associate} --iam-instance-profile Name={name}")]
+        associate = t"ec2 associate-iam-instance-profile --instance-id {instance_id}"
+        steps += ["sleep 10", AwsCommand(t"{associate} --iam-instance-profile Name={name}")]
     return join_text(" && ", steps)
 
 
@@ -154,14 +150,10 @@ def _deny_command(user: Principal, name: str, actions: Sequence[str], resources:
     earlier = (arn for statement in user.statements if statement.policy == name for arn in statement.resources)
     resources = list(dict.fromkeys((*earlier, *resources)))
     unless = {"BoolIfExists": {_MFA: "false"}}
-    policy = _quote_policy({"Effect": "Deny", "Action": actions, "Resource": resources, "Condition": unless})
-    put = f"iam put-user-policy --user-name {shell_word(user.own_name)}"
-    return AwsCommand(f"{put} --policy-name {name} --policy-document {policy}")
+    policy = _policy_json({"Effect": "Deny", "Action": actions, "Resource": resources, "Condition": unless})
+    put = t"iam put-user-policy --user-name {user.own_name}"
+    return AwsCommand(t"{put} --policy-name {name} --policy-document {policy}")
 
 
-def _quote_policy(statement: Mapping[str, object]) -> str:
-    return _quote_json({"Version": "2012-10-17", "Statement": [statement]})
-
-
-def _quote_json(document: Mapping[str, object]) -> str:
-    return shlex.quote(json.dumps(document, separators=(",", ":")))
+def _policy_json(statement: Mapping[str, object]) -> str:
+    return json_argument({"Version": "2012-10-17", "Statement": [statement]})

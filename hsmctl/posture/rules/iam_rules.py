@@ -14,7 +14,7 @@ from hsmctl.base.command import AwsCommand, Command, begins_with_aws
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.settings.hints import INSTANCE, set_client
-from hsmctl.base.text_format import pluralize, shell_word
+from hsmctl.base.text_format import pluralize
 from hsmctl.posture.rules.facts import AccountFacts
 from hsmctl.posture.rules.iam_access import ANY, YES, Evaluator, Resource, tag_keys
 from hsmctl.posture.rules.iam_conditions import CallerValue
@@ -95,7 +95,7 @@ def check_console_mfa(users: Sequence[IamUser], facts: AccountFacts) -> Iterator
         broken(
             f"user {user.name} has a console password and no MFA; the next command removes the password",
             f"user/{user.name}",
-            AwsCommand(f"iam delete-login-profile --user-name {shell_word(user.name)}"),
+            AwsCommand(t"iam delete-login-profile --user-name {user.name}"),
         )
         for user in console_users
         if not user.has_mfa

@@ -18,9 +18,9 @@ from hsmctl.posture.rules.rule import cluster_rule
 MIN_LOG_RETENTION_DAYS = 365
 """The shortest time for which logs must be kept, in days."""
 SERVICE_ROLE = (
-    AwsCommand("iam get-role --role-name AWSServiceRoleForCloudHSM")
+    AwsCommand(t"iam get-role --role-name AWSServiceRoleForCloudHSM")
     + " || "
-    + AwsCommand("iam create-service-linked-role --aws-service-name cloudhsm.amazonaws.com")
+    + AwsCommand(t"iam create-service-linked-role --aws-service-name cloudhsm.amazonaws.com")
 )
 """The commands that create the role with which CloudHSM delivers audit logs, unless that role exists."""
 _MAX_DELIVERY_DELAY = timedelta(minutes=15)
@@ -91,8 +91,8 @@ def _judge_silence(hsm_id: str, group: AuditLogGroup, facts: ClusterFacts) -> It
 def check_audit_retention(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the audit logs are kept for a year (LG-05)."""
     if group.kept_days is not None and group.kept_days < MIN_LOG_RETENTION_DAYS:
-        put = f"logs put-retention-policy --log-group-name /aws/cloudhsm/{facts.cluster.cluster_id}"
-        fix = aws(facts.cluster.region, f"{put} --retention-in-days 400")
+        put = t"logs put-retention-policy --log-group-name /aws/cloudhsm/{facts.cluster.cluster_id}"
+        fix = aws(facts.cluster.region, t"{put} --retention-in-days 400")
         yield broken(f"audit logs are deleted after {group.kept_days} days", fix=fix)
     else:
         yield kept(f"audit logs are kept {retention_text(group.kept_days)}")

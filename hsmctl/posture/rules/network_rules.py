@@ -4,10 +4,12 @@ A registered client is a host or address range that hsmctl's configuration lists
 """
 
 from collections.abc import Callable, Iterator, Mapping
+from string.templatelib import Template
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Ok
 from hsmctl.base.findings import RuleSeverity
+from hsmctl.base.shell_lines import shell_line
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.exposure import AccessFound, AccessSourceKind
@@ -87,7 +89,7 @@ def check_internet_routes(network: NetworkAccess, facts: ClusterFacts) -> Iterat
         if table is None:
             yield unknown(f"the route table of {subnet_id} could not be read", about=subnet_id)
         elif any(route.kind is TargetKind.INTERNET and route.state != "blackhole" for route in table.routes):
-            fix = aws(facts.cluster.region, f"ec2 describe-route-tables --route-table-ids {table.id}")
+            fix = aws(facts.cluster.region, t"ec2 describe-route-tables --route-table-ids {table.id}")
             yield _excuse_in_shared_vpc(
                 broken(f"{subnet_id} has a route to the internet in {table.id}", subnet_id, fix), facts
             )
@@ -139,7 +141,7 @@ def _needless_rules(group: SecurityGroup, region: str) -> Iterator[PostureFindin
 
     If a rule also covers the HSM ports, the fix only lists the rules, because revoking it could cut off clients.
     """
-    list_command = aws(region, f"ec2 describe-security-group-rules --filters Name=group-id,Values={group.id}")
+    list_command = aws(region, t"ec2 describe-security-group-rules --filters Name=group-id,Values={group.id}")
     for rule in group.ingress:
         first, last = rule.ports
         if first < _FIRST_PORT or last > _LAST_PORT:
@@ -189,7 +191,7 @@ def _closing_commands(opened: AccessFound, network: NetworkAccess, region: str) 
     if opened.source.kind is not AccessSourceKind.RANGE:
         return ""
     admitted = Cidr.parse(opened.source.name)
-    commands = list[str]()
+    commands = list[Template]()
     for group in filter(None, map(network.snapshot.groups.get, opened.group_ids)):
         rules = [rule for rule in group.ingress if rule.ports[0] <= _LAST_PORT and rule.ports[1] >= _FIRST_PORT]
         allowed_sources = {name for rule in rules for name, _ in rule.sources}
@@ -206,14 +208,15 @@ def _closing_commands(opened: AccessFound, network: NetworkAccess, region: str) 
                     if client not in allowed_sources
                 ]
                 commands.append(_rule_command(_REVOKE, group.id, rule.ports, name))
-    fix = aws(region, *dict.fromkeys(commands))
+    commands_by_line = {shell_line(command): command for command in commands}
+    fix = aws(region, *commands_by_line.values())
     caution = "  # this blocks clients that are not in the context"
     if network.hosts:
         caution += "; if you register one, check again first"
     return fix and fix + caution
 
 
-def _rule_command(operation: str, group_id: str, ports: tuple[int, int], source: str) -> str:
+def _rule_command(operation: str, group_id: str, ports: tuple[int, int], source: str) -> Template:
     """Return the EC2 command that adds or revokes one rule of a security group.
 
     Args:
@@ -226,7 +229,7 @@ def _rule_command(operation: str, group_id: str, ports: tuple[int, int], source:
     else:
         peer = f"UserIdGroupPairs=[{{GroupId={source}}}]"
     rule = f"IpProtocol=tcp,FromPort={ports[0]},ToPort={ports[1]},{peer}"
-    return f"ec2 {operation} --group-id {group_id} --ip-permissions '{rule}'"
+    return t"ec2 {operation} --group-id {group_id} --ip-permissions {rule}"
 
 
 def _excuse_in_shared_vpc(finding: PostureFinding, facts: ClusterFacts) -> PostureFinding:
@@ -262,9 +265,9 @@ def check_flow_logs(logged_ids: frozenset[str], facts: ClusterFacts) -> Iterator
         bucket = f"flow-logs-{facts.account}-{vpc}"
         fix = aws(
             region,
-            f"s3 mb s3://{bucket}",
-            f"ec2 create-flow-logs --resource-type VPC --resource-ids {vpc} --traffic-type ALL "
-            f"--log-destination-type s3 --log-destination {arn('s3', region, '', bucket)}",
+            t"s3 mb s3://{bucket}",
+            t"ec2 create-flow-logs --resource-type VPC --resource-ids {vpc} --traffic-type ALL "
+            t"--log-destination-type s3 --log-destination {arn('s3', region, '', bucket)}",
         )
         says = f"no flow log of this account records connections to {len(unlogged_hsms)} of {len(hsms)} HSMs"
         yield _excuse_in_shared_vpc(broken(says, vpc, fix), facts)
@@ -292,18 +295,18 @@ def check_api_endpoint(vpcs_with_endpoint: frozenset[str], facts: ClusterFacts) 
     if vpc in vpcs_with_endpoint:
         yield kept(f"{vpc} has an endpoint for cloudhsmv2")
         return
-    create_group = f"ec2 create-security-group --vpc-id {vpc} --group-name cloudhsm-api --description 'CloudHSM API'"
+    create_group = t"ec2 create-security-group --vpc-id {vpc} --group-name cloudhsm-api --description 'CloudHSM API'"
     create_endpoint = aws(
         region,
-        'ec2 authorize-security-group-ingress --group-id $group --ip-permissions "$rules"',
-        f"ec2 create-vpc-endpoint --vpc-endpoint-type Interface --vpc-id {vpc} --service-name "
-        f"com.amazonaws.{region}.cloudhsmv2 --subnet-ids {' '.join(facts.cluster.subnets.values())} "
-        "--security-group-ids $group --private-dns-enabled",
+        t'ec2 authorize-security-group-ingress --group-id $group --ip-permissions "$rules"',
+        t"ec2 create-vpc-endpoint --vpc-endpoint-type Interface --vpc-id {vpc} --service-name "
+        t"com.amazonaws.{region}.cloudhsmv2 --subnet-ids {facts.cluster.subnets.values()} "
+        t"--security-group-ids $group --private-dns-enabled",
     )
     ranges = 'CidrBlockAssociationSet[?CidrBlockState.State==`"associated"`].{CidrIp:CidrBlock}'
     rules = f'Vpcs[].{{IpProtocol:`"tcp"`,FromPort:`443`,ToPort:`443`,IpRanges:{ranges}}}'
-    fix = "rules=$(" + aws(region, f"ec2 describe-vpcs --vpc-ids {vpc} --query '{rules}' --output json") + ") && "
-    fix += "group=$(" + aws(region, f"{create_group} --query GroupId --output text") + ") && " + create_endpoint
+    fix = "rules=$(" + aws(region, t"ec2 describe-vpcs --vpc-ids {vpc} --query {rules} --output json") + ") && "
+    fix += "group=$(" + aws(region, t"{create_group} --query GroupId --output text") + ") && " + create_endpoint
     fix += "  # also admit networks that use the DNS of this VPC; IAM then sees aws:SourceVpc instead of aws:SourceIp"
     says = f"this account has no endpoint with private DNS for cloudhsmv2 in {vpc}"
     yield _excuse_in_shared_vpc(broken(says, vpc, fix), facts)
@@ -323,11 +326,11 @@ def check_subnets(settings_by_subnet: Mapping[str, SubnetSettings], facts: Clust
         if (subnet := settings_by_subnet.get(name)) is None:
             yield unknown(f"{name} is not visible to this account", name)
         elif subnet.free_addresses < _MIN_FREE_ADDRESSES:
-            fix = aws(facts.cluster.region, f"ec2 describe-network-interfaces --filters Name=subnet-id,Values={name}")
+            fix = aws(facts.cluster.region, t"ec2 describe-network-interfaces --filters Name=subnet-id,Values={name}")
             yield broken(f"free addresses in {name}: {subnet.free_addresses}", name, fix)
         elif subnet.gives_public_addresses:
             fix = aws(
-                facts.cluster.region, f"ec2 modify-subnet-attribute --subnet-id {name} --no-map-public-ip-on-launch"
+                facts.cluster.region, t"ec2 modify-subnet-attribute --subnet-id {name} --no-map-public-ip-on-launch"
             )
             yield _excuse_in_shared_vpc(broken(f"{name} gives new instances a public address", name, fix), facts)
         else:

@@ -6,12 +6,12 @@ One good trail is enough to pass a rule.
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
+from string.templatelib import Template
 from typing import Any
 
 from hsmctl.aws.denials import denial_hint
 from hsmctl.base.command import Command
 from hsmctl.base.findings import RuleSeverity
-from hsmctl.base.text_format import shell_word
 from hsmctl.posture.rules.aws_commands import arn, aws, json_argument, policy_argument
 from hsmctl.posture.rules.facts import AccountFacts
 from hsmctl.posture.rules.log_rules import MIN_LOG_RETENTION_DAYS, retention_text
@@ -65,9 +65,8 @@ def _judge_delivery(trail: Trail, facts: AccountFacts) -> PostureFinding:
     """
     is_foreign = trail.owner != facts.account
     name = f"trail {trail.name}{f' of account {trail.owner}' if is_foreign else ''}"
-    quoted_name = shell_word(trail.name)
 
-    def fix(command: str) -> str:
+    def fix(command: Template) -> str:
         if is_foreign:
             return f"ask the owner of the trail, account {trail.owner}"
         return aws(trail.home_region, command)
@@ -78,16 +77,16 @@ def _judge_delivery(trail: Trail, facts: AccountFacts) -> PostureFinding:
         hint = denial_hint(trail.unread, Command("iam policy", "auditor", cluster=None))
         return unknown(f"{name}: {trail.unread}", trail.name, hint)
     if not trail.is_logging:
-        return broken(f"{name} is not logging", trail.name, fix(f"cloudtrail start-logging --name {quoted_name}"))
+        return broken(f"{name} is not logging", trail.name, fix(t"cloudtrail start-logging --name {trail.name}"))
     if not selects_changes(trail):
-        command = f"cloudtrail put-event-selectors --trail-name {quoted_name} {_management_events_option(trail)}"
+        command = t"cloudtrail put-event-selectors --trail-name {trail.name} {_management_events_option(trail)}"
         return broken(f"{name} does not record changes in CloudHSM", trail.name, fix(command))
     if trail.delivery_error:
         says = f"{name} cannot deliver to bucket {trail.bucket.name}: {trail.delivery_error}"
-        return broken(says, trail.name, fix(f"s3api get-bucket-policy --bucket {trail.bucket.name}"))
+        return broken(says, trail.name, fix(t"s3api get-bucket-policy --bucket {trail.bucket.name}"))
     if trail.active_at and facts.at - trail.active_at > _MAX_SILENCE:
         says = f"{name} has delivered nothing since {trail.active_at:%Y-%m-%d}"
-        return unknown(says, trail.name, fix(f"cloudtrail get-trail-status --name {quoted_name}"))
+        return unknown(says, trail.name, fix(t"cloudtrail get-trail-status --name {trail.name}"))
     return kept(f"{name} records {facts.region}")
 
 
@@ -119,16 +118,16 @@ def _field_matches(selector: Mapping[str, Any]) -> bool:
     return any(wanted or [True]) and not any(excluded)
 
 
-def _management_events_option(trail: Trail) -> str:
+def _management_events_option(trail: Trail) -> Template:
     """Return the option of put-event-selectors that adds management events.
 
     That command replaces all selectors, so the option repeats the existing ones.
     """
     if advanced := trail.selectors.get("AdvancedEventSelectors"):
         added = {"FieldSelectors": [{"Field": "eventCategory", "Equals": ["Management"]}]}
-        return f"--advanced-event-selectors {json_argument([*advanced, added])}"
+        return t"--advanced-event-selectors {json_argument([*advanced, added])}"
     plain = [*trail.selectors["EventSelectors"], {"ReadWriteType": "WriteOnly", "IncludeManagementEvents": True}]
-    return f"--event-selectors {json_argument(plain)}"
+    return t"--event-selectors {json_argument(plain)}"
 
 
 def _create_trail_commands(facts: AccountFacts) -> str:
@@ -143,11 +142,11 @@ def _create_trail_commands(facts: AccountFacts) -> str:
     )
     return aws(
         facts.region,
-        f"s3 mb s3://{name}",
-        f"s3api put-bucket-policy --bucket {name} --policy {policy}",
-        f"cloudtrail create-trail --name {name} --s3-bucket-name {name} --is-multi-region-trail "
-        "--enable-log-file-validation",
-        f"cloudtrail start-logging --name {name}",
+        t"s3 mb s3://{name}",
+        t"s3api put-bucket-policy --bucket {name} --policy {policy}",
+        t"cloudtrail create-trail --name {name} --s3-bucket-name {name} --is-multi-region-trail "
+        t"--enable-log-file-validation",
+        t"cloudtrail start-logging --name {name}",
     )
 
 
@@ -164,10 +163,10 @@ def check_trail_validation(trails: Sequence[Trail], facts: AccountFacts) -> Iter
 
     def judge_trail(trail: Trail) -> PostureFinding:
         if not trail.is_validated:
-            fix = _update_trail_command(trail, "--enable-log-file-validation")
+            fix = _update_trail_command(trail, t"--enable-log-file-validation")
             return broken(f"log file validation is disabled for {trail.name}", trail.name, fix)
         if trail.digest_error:
-            fix = aws(trail.home_region, f"s3api get-bucket-policy --bucket {trail.bucket.name}")
+            fix = aws(trail.home_region, t"s3api get-bucket-policy --bucket {trail.bucket.name}")
             return broken(f"{trail.name} cannot deliver its digest files: {trail.digest_error}", trail.name, fix)
         return kept(f"log file validation is enabled for {trail.name}")
 
@@ -210,8 +209,8 @@ def check_trail_retention(trails: Sequence[Trail], facts: AccountFacts) -> Itera
             rule if days is None or days >= MIN_LOG_RETENTION_DAYS else {**rule, "Expiration": {"Days": 400}}
             for rule, days in zip(bucket.life_cycle, days_by_rule, strict=True)
         ]
-        put = f"s3api put-bucket-lifecycle-configuration --bucket {bucket.name} --lifecycle-configuration"
-        fix = aws(trail.home_region, f"{put} {json_argument({'Rules': rules})}")
+        put = t"s3api put-bucket-lifecycle-configuration --bucket {bucket.name} --lifecycle-configuration"
+        fix = aws(trail.home_region, t"{put} {json_argument({'Rules': rules})}")
         return broken(f"bucket {bucket.name} deletes files after {shortest} days", trail.name, fix)
 
     return _judge_recording_trails(trails, facts, judge_trail)
@@ -269,12 +268,12 @@ def check_trail_encryption(trails: Sequence[Trail], facts: AccountFacts) -> Iter
                 "Condition": {"StringEquals": source},
             },
         )
-        create_key = aws(trail.home_region, f"kms create-key --policy {policy} --query KeyMetadata.Arn --output text")
+        create_key = aws(trail.home_region, t"kms create-key --policy {policy} --query KeyMetadata.Arn --output text")
         fix = (
             "key=$("
             + create_key
             + ") && "
-            + _update_trail_command(trail, "--kms-key-id $key")
+            + _update_trail_command(trail, t"--kms-key-id $key")
             + "  # readers of the files then need kms:Decrypt"
         )
         return broken(f"{trail.name} has no KMS key", trail.name, fix)
@@ -282,8 +281,8 @@ def check_trail_encryption(trails: Sequence[Trail], facts: AccountFacts) -> Iter
     return _judge_recording_trails(trails, facts, judge_trail)
 
 
-def _update_trail_command(trail: Trail, option: str) -> str:
-    return aws(trail.home_region, f"cloudtrail update-trail --name {shell_word(trail.name)} {option}")
+def _update_trail_command(trail: Trail, option: Template) -> str:
+    return aws(trail.home_region, t"cloudtrail update-trail --name {trail.name} {option}")
 
 
 def _judge_recording_trails(

@@ -142,12 +142,12 @@ class S3Bucket:
         with aws_errors("s3:GetBucketPolicyStatus"):
             policy = self._call("get_bucket_policy_status", "NoSuchBucketPolicy")
         if policy.get("PolicyStatus", {}).get("IsPublic"):
-            hint = "remove the public statements from: " + AwsCommand(f"s3api get-bucket-policy --bucket {name}")
+            hint = "remove the public statements from: " + AwsCommand(t"s3api get-bucket-policy --bucket {name}")
             raise Denied("the bucket is public", "its policy allows public access", hint)
         with aws_errors("s3:GetBucketAcl"):
             grants = self._call("get_bucket_acl").get("Grants", ())
         if any(grant.get("Grantee", {}).get("URI", "").endswith(_PUBLIC_GRANTEES) for grant in grants):
-            hint = AwsCommand(f"s3api put-bucket-acl --bucket {name} --acl private")
+            hint = AwsCommand(t"s3api put-bucket-acl --bucket {name} --acl private")
             raise Denied("the bucket is public", "its ACL allows public access", hint)
 
     def _read_default_encryption(self) -> Mapping[str, str]:
@@ -160,8 +160,8 @@ class S3Bucket:
                 key = default.get("KMSMasterKeyID")
                 return {"ServerSideEncryption": default["SSEAlgorithm"], **({"SSEKMSKeyId": key} if key else {})}
         kms_configuration = json.dumps({"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}]})
-        call = f"s3api put-bucket-encryption --bucket {self._url.bucket} --server-side-encryption-configuration"
-        raise Denied("the bucket is not encrypted with a KMS key", "", AwsCommand(f"{call} '{kms_configuration}'"))
+        call = t"s3api put-bucket-encryption --bucket {self._url.bucket} --server-side-encryption-configuration"
+        raise Denied("the bucket is not encrypted with a KMS key", "", AwsCommand(t"{call} {kms_configuration}"))
 
     def _call(self, operation: str, *expected: str, **options: object) -> Mapping[str, Any]:
         """Call S3 and return its response, or an empty mapping if it fails with one of the `expected` codes."""

@@ -16,7 +16,6 @@ from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import ExitCode, NotFound, UsageError
 from hsmctl.base.json_encoding import json_text
 from hsmctl.base.output_files import STANDARD_OUTPUT, FileKind, write_output
-from hsmctl.base.text_format import shell_word
 from hsmctl.cli.parameters import Completed, OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
@@ -117,8 +116,8 @@ def _template_warnings(text: str, out: Path | None) -> tuple[str, ...]:
     size = len(text.encode())
     if size <= LARGEST_DIRECT_TEMPLATE:
         return ()
-    file = "FILE" if out in (None, STANDARD_OUTPUT) else shell_word(str(out))
-    deploy = AwsCommand(f"cloudformation deploy --stack-name hsmctl-alarms --template-file {file} --s3-bucket BUCKET")
+    file = "FILE" if out in (None, STANDARD_OUTPUT) else out
+    deploy = AwsCommand(t"cloudformation deploy --stack-name hsmctl-alarms --template-file {file} --s3-bucket BUCKET")
     return (f"the template has {size:,} bytes, and above {LARGEST_DIRECT_TEMPLATE:,} it must go through S3: " + deploy,)
 
 
@@ -129,7 +128,7 @@ def _clusters_for_alarms(session: Session, topic_arn: str, names: Sequence[str])
     """
     topic = re.fullmatch(r"arn:aws[a-z-]*:sns:([a-z0-9-]+):\d{12}:[\w-]{1,256}", topic_arn, re.ASCII)
     if not topic:
-        raise UsageError("--sns-topic", "it is not the ARN of a standard SNS topic", AwsCommand("sns list-topics"))
+        raise UsageError("--sns-topic", "it is not the ARN of a standard SNS topic", AwsCommand(t"sns list-topics"))
     account = session.account()
     if topic[1] != account.region:
         why = f"it is in {topic[1]}, and alarms in {account.region} need a topic of their own region"
