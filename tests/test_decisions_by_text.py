@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[1]
-TEXT_FIELD = re.compile(r"\.(says|sentence|title|headline|brief|summary|hint|fix|caution|what)(\.lower\(\))?$")
+TEXT_FIELD = re.compile(r"\.(says|sentence|title|headline|brief|summary|hint|fix|caution|what|error)(\.lower\(\))?$")
+STORED_TEXT_FIELD = re.compile(r"\.error(\.lower\(\))?$")
+"""A named constant is no safer than a literal here: the journal keeps the text that the constant had."""
 SEARCHES = {"startswith", "endswith", "search", "match", "fullmatch", "findall"}
 NAMES_OF_EVENTS = {"event.what", "cause.what"}
 """These are opcodes of the HSM and actions of AWS."""
@@ -40,11 +42,19 @@ def is_literal(node):
     return isinstance(node, ast.Constant) and isinstance(node.value, str) and node.value != ""
 
 
+def is_named_constant(node):
+    if isinstance(node, ast.Tuple | ast.List | ast.Set):
+        return any(map(is_named_constant, node.elts))
+    return isinstance(node, ast.Name) and node.id.isupper()
+
+
 def searched_texts(source):
     texts = set()
     for operands in map(operands_of, ast.walk(ast.parse(source))):
         if any(map(is_literal, operands)):
             texts.update(filter(TEXT_FIELD.search, map(ast.unparse, operands)))
+        elif any(map(is_named_constant, operands)):
+            texts.update(filter(STORED_TEXT_FIELD.search, map(ast.unparse, operands)))
     return texts - NAMES_OF_EVENTS
 
 
@@ -61,6 +71,8 @@ def test_no_code_decides_by_a_text_for_people():
         "finding.what in ('port', OTHER)",
         "'--timeout' not in error.hint.lower()",
         "fixes[1].says.startswith('Or ')",
+        "'refused' in record.error",
+        "record.error.startswith((REFUSED, _OTHER))",
         "re.search('expired', problem.says)",
         "match step.title:\n case 'Wait' | 'Check': pass",
     ],

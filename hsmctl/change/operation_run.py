@@ -47,6 +47,7 @@ from hsmctl.change.rules.operation import (
     StepRecord,
     StepResults,
     StepState,
+    failure_fields,
 )
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import PROMPT_SECONDS
@@ -178,7 +179,7 @@ class OperationRun:
         try:
             yield from self._call(record, self.confirm_lock, is_wait=record.only_waits)
         except HsmctlError as error:
-            self._record("step-failed", number=record.number, error=str(error), certain=not record.changed)
+            self._record("step-failed", number=record.number, **failure_fields(error), certain=not record.changed)
             raise
 
     def _attempt(
@@ -201,7 +202,7 @@ class OperationRun:
         except HsmctlError as error:
             is_cut_off = isinstance(error, FailedUnanswered) or (isinstance(error, DeviceError) and error.is_cut_off)
             certain = isinstance(error, _CERTAIN_FAILURES) and not is_cut_off and not record.changed
-            self._record("step-failed", number=record.number, error=str(error), certain=certain)
+            self._record("step-failed", number=record.number, **failure_fields(error), certain=certain)
             self._close_if_over(error, record)
             if isinstance(error, CloudHsmRefusal):
                 raise self._add_cluster_state(error, results.get("cluster_id", "")) from error
@@ -272,7 +273,7 @@ class OperationRun:
             return action.before({**results, **record.before})
         except HsmctlError as error:
             # Unlike "step-failed", this record means that the step was refused before it started.
-            self._record("step-hindered", number=record.number, error=str(error))
+            self._record("step-hindered", number=record.number, **failure_fields(error))
             self._close_if_over(error, record)
             raise
 

@@ -18,10 +18,9 @@ from hsmctl.aws.errors import http_status, is_refused_as_sent, is_service_error
 from hsmctl.base.command import Command, OptionValue
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.client_options import ALLOW_STALE
-from hsmctl.change.rules.operation import FailedUnanswered, OperationFailed
+from hsmctl.change.rules.operation import FailedUnanswered, OperationFailed, RefusedOnce
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.hsm_steps import HsmCreation
-from hsmctl.cluster.rules.orders import REFUSED_ONCE
 from hsmctl.cluster.rules.parking import old_addresses
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import ZoneChoice, emptiest_zones
@@ -121,7 +120,7 @@ class HsmZones(Service):
             fix = "try again in a minute: " + repair
         if addition:
             fix += "; or use another AZ: " + addition
-        raise OperationFailed(f"{REFUSED_ONCE} in {zone}", error.why, fix) from error.__cause__
+        raise RefusedOnce(f"AWS has refused the new HSM in {zone}", error.why, fix) from error.__cause__
 
     def may_refuse_address(self, error: HsmctlError, before: Cluster) -> bool:
         """Return whether an order's address can explain its refusal; `before` was read before the order."""

@@ -12,9 +12,10 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
+from enum import StrEnum
 from typing import Any
 
-from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.base.stored_commands import restore_advice
@@ -41,6 +42,22 @@ _OTHER_WAITS = ("wait-counts", "wait-csr", "wait-key-copy", "wait-maintenance", 
 """The actions that wait for something that AWS does by itself."""
 
 
+class FailureCause(StrEnum):
+    """Why a step failed, where later plans depend on it; the journal stores these words."""
+
+    CHANGES_REFUSED = "changes-refused"
+    """AWS refuses a repair for now, and no other zone can help."""
+    REFUSED_ONCE = "refused-once"
+    """AWS has refused a new HSM for the first time, which gives up no zone."""
+
+
+_CAUSES_BY_STORED_TEXT = {
+    "AWS refuses the change for now": FailureCause.CHANGES_REFUSED,
+    "AWS has refused the new HSM": FailureCause.REFUSED_ONCE,
+}
+"""How the errors begin that releases up to 0.12.0 have stored without a cause. These texts can no longer change."""
+
+
 class OperationFailed(Conflict):
     """A step failed for good: the operation is closed, because resuming it could not succeed."""
 
@@ -51,6 +68,24 @@ class FailedUnanswered(OperationFailed):
 
 class NotAccepted(Unreachable):
     """AWS has turned a step's only request away for now, so nothing was changed."""
+
+
+class ChangesRefused(Conflict):
+    """A step failed with the cause `CHANGES_REFUSED`."""
+
+
+class RefusedOnce(OperationFailed):
+    """A step failed with the cause `REFUSED_ONCE`."""
+
+
+def failure_fields(error: HsmctlError) -> dict[str, str]:
+    """Return what the record of a failed or hindered step stores about its error."""
+    fields = {"error": str(error)}
+    if isinstance(error, ChangesRefused):
+        fields["cause"] = FailureCause.CHANGES_REFUSED
+    elif isinstance(error, RefusedOnce):
+        fields["cause"] = FailureCause.REFUSED_ONCE
+    return fields
 
 
 class OperationState(Scale):
@@ -88,7 +123,9 @@ class StepRecord:
     found: StepResults = field(default_factory=dict)
     """The step's results, once it is done."""
     error: str = ""
-    """Why it last failed."""
+    """Why it last failed, for people."""
+    cause: FailureCause | None = None
+    """The cause of `error`, if it is one that later plans depend on."""
     failed_at: datetime | None = None
     """When its last attempt ended with an error; None if it has not, or the process died."""
 
@@ -206,7 +243,7 @@ def apply_record(operations_by_id: dict[str, Operation], record: Mapping[str, An
 
     A record has its `kind`, the id of its `operation`, its time `at`, and in a team's shared journal the `machine` that
     wrote it. A record of a step also has the step's `number`, and by kind `before` (started), `found` (done) or `error`
-    (failed or hindered). Records that belong to no known operation are ignored.
+    and perhaps `cause` (failed or hindered). Records that belong to no known operation are ignored.
     """
     operation_id = record.get("operation")
     if not isinstance(operation_id, str):
@@ -276,24 +313,33 @@ def _record_time(record: Mapping[str, Any]) -> datetime | None:
 
 def _mark_started(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
     before = dict(record.get("before", {}))
-    return replace(step, state=StepState.UNCERTAIN, before=before, error="", failed_at=None)
+    return replace(step, state=StepState.UNCERTAIN, before=before, error="", cause=None, failed_at=None)
 
 
 def _mark_done(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
-    return replace(
-        step, state=StepState.DONE, found={name: str(value) for name, value in dict(record["found"]).items()}, error=""
-    )
+    found = {name: str(value) for name, value in dict(record["found"]).items()}
+    return replace(step, state=StepState.DONE, found=found, error="", cause=None)
 
 
 def _mark_failed(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
     """Mark a step as failed if it is `certain` to have changed nothing; otherwise it stays uncertain."""
     state = StepState.FAILED if record.get("certain") else StepState.UNCERTAIN
-    return replace(step, state=state, error=str(record["error"]), failed_at=_record_time(record))
+    return replace(
+        step, state=state, error=str(record["error"]), cause=_stored_cause(record), failed_at=_record_time(record)
+    )
 
 
 def _note_refusal(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
     # This attempt never started, so the state that an earlier attempt left stays.
-    return replace(step, error=str(record["error"]))
+    return replace(step, error=str(record["error"]), cause=_stored_cause(record))
+
+
+def _stored_cause(record: Mapping[str, Any]) -> FailureCause | None:
+    """Return the cause in the record of a failure; None if it has none, or one that this release does not know."""
+    if "cause" in record:
+        return next((cause for cause in FailureCause if cause == record["cause"]), None)
+    text = str(record["error"])
+    return next((cause for start, cause in _CAUSES_BY_STORED_TEXT.items() if text.startswith(start)), None)
 
 
 _FINAL_STATES: Mapping[str, OperationState] = {

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, Hsm
-from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
+from hsmctl.change.rules.operation import FailureCause, Operation, OperationState, StepRecord, StepState
 from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.safety_checks import existing_hsms
@@ -17,8 +17,6 @@ from hsmctl.state.rules.roster import Roster
 
 FAILURE_COUNTS_FOR = timedelta(days=1)
 """For how long a failed order says something about the next; its cause may be temporary."""
-REFUSED_ONCE = "AWS has refused the new HSM"
-"""Begins the error of a first refusal, which gives up nothing. The journal stores it."""
 FOLLOWS_FAILURE = "follows_failure"
 """What the order of an HSM records if the last one in its AZ has failed."""
 HELD_FOR_KEYS = "held_for_keys"
@@ -56,7 +54,7 @@ def has_last_order_failed(cluster_id: str, zone: str, operations: Iterable[Opera
     if not records or records[-1].state is StepState.DONE or records[-1].failed_at is None:
         return False
     last = records[-1]
-    has_failed = last.state is StepState.UNCERTAIN or last.error.startswith(REFUSED_ONCE)
+    has_failed = last.state is StepState.UNCERTAIN or last.cause is FailureCause.REFUSED_ONCE
     return (has_failed or FOLLOWS_FAILURE in last.before) and now - records[-1].failed_at <= FAILURE_COUNTS_FOR
 
 

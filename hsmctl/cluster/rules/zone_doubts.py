@@ -12,13 +12,13 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.change.rules.operation import Operation, StepState
+from hsmctl.change.rules.operation import FailureCause, Operation, StepState
 from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.orders import FAILURE_COUNTS_FOR, REFUSED_ONCE
+from hsmctl.cluster.rules.orders import FAILURE_COUNTS_FOR
 
-CHANGES_REFUSED = "AWS refuses the change for now"
-"""Begins the error of a repair that no other zone can help. The journal stores it."""
+_NOT_THE_ZONE = (FailureCause.CHANGES_REFUSED, FailureCause.REFUSED_ONCE)
+"""The causes of a failure that cast no doubt on its zone."""
 _CREATING = (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM)
 
 
@@ -78,7 +78,7 @@ def zone_doubts(
             zone = ordered.zone
             if record.step.action not in _CREATING or zone not in cluster.subnets:
                 continue
-            blames_zone = bool(record.error) and not record.error.startswith((CHANGES_REFUSED, REFUSED_ONCE))
+            blames_zone = bool(record.error) and record.cause not in _NOT_THE_ZONE
             error_closed_operation = blames_zone and record.error == operation.reason
             if record.state is StepState.DONE and ordered.name in record.found:
                 reasons.pop(zone, None)
