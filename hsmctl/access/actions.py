@@ -5,13 +5,15 @@ The journal stores the values so that an operation can be resumed, so they must 
 
 from enum import StrEnum
 
+from hsmctl.change.rules.shared_actions import SharedAction
+
 
 class AccessAction(StrEnum):
     """The steps that change users, quorum values, mutual TLS and client hosts; the journal stores these words."""
 
-    CREATE_USER = "create-user"
-    DELETE_USER = "delete-user"
-    CHANGE_PASSWORD = "change-password"  # noqa: S105 - an action, not a password
+    CREATE_USER = SharedAction.CREATE_USER
+    DELETE_USER = SharedAction.DELETE_USER
+    CHANGE_PASSWORD = SharedAction.CHANGE_PASSWORD
     CHECK_PASSWORD = "check-password"  # noqa: S105
     KEEP_PASSWORD = "keep-password"  # noqa: S105
     """Copy the old stored password, because backups and other clusters may still need it."""
@@ -20,7 +22,7 @@ class AccessAction(StrEnum):
     PROMOTE_PASSWORD = "promote-password"  # noqa: S105
     """Replace the old stored password with the new one, once the HSMs have it."""
     ENROL_MFA = "enrol-mfa"
-    REMOVE_MFA = "remove-mfa"
+    REMOVE_MFA = SharedAction.REMOVE_MFA
     CHECK_USER = "check-user"
     REGISTER_APPROVER = "register-approver"
     RENEW_REGISTRATION = "renew-registration"

@@ -12,9 +12,13 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from hsmctl.access.actions import AccessAction
 from hsmctl.base.command import SAME_CLUSTER, Command, for_cluster
 from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.change.rules.shared_actions import SharedAction
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Connection
+from hsmctl.kms.rules.actions import KMS_KEY_ACTIONS
 
 if TYPE_CHECKING:
     from hsmctl.access.client_updates import PlanChoice
@@ -43,14 +47,14 @@ _PLAYBOOKS: Mapping[str, tuple[str, str]] = {
 }
 """By the noun that a plan stores, the module and class of the service whose `playbook()` runs the plan."""
 _NEXT_BY_ACTION: Mapping[str, Command] = {
-    "delete-cluster": Command("backup list", cluster=None),
-    "connect-host": Command("status", cluster=SAME_CLUSTER),
-    "revoke-host": Command("net exposure", cluster=SAME_CLUSTER),
-    "activate": Command("user list", cluster=SAME_CLUSTER),
-    "initialize-cluster": Command("cluster activate", cluster=SAME_CLUSTER),
-    "create-hsm": Command("status", cluster=SAME_CLUSTER),
-    "delete-hsm": Command("status", cluster=SAME_CLUSTER),
-    "create-cluster": Command("hsm add", cluster=SAME_CLUSTER),
+    ClusterAction.DELETE_CLUSTER: Command("backup list", cluster=None),
+    AccessAction.CONNECT_HOST: Command("status", cluster=SAME_CLUSTER),
+    AccessAction.REVOKE_HOST: Command("net exposure", cluster=SAME_CLUSTER),
+    ClusterAction.ACTIVATE: Command("user list", cluster=SAME_CLUSTER),
+    ClusterAction.INITIALIZE: Command("cluster activate", cluster=SAME_CLUSTER),
+    ClusterAction.CREATE_HSM: Command("status", cluster=SAME_CLUSTER),
+    ClusterAction.DELETE_HSM: Command("status", cluster=SAME_CLUSTER),
+    ClusterAction.CREATE_CLUSTER: Command("hsm add", cluster=SAME_CLUSTER),
 }
 """The command to suggest after a plan with one of these actions; the first match counts."""
 _NEXT_BY_NOUN: Mapping[str, Command] = {
@@ -90,7 +94,7 @@ def next_command(connection: Connection, plan: Plan, step_results: Mapping[str, 
             command = Command("key list", cluster=None, options={"--on": plan.subject})
     elif plan.noun == "key" and not (context.tokens or context.conveniences.hsms_are_tokens):
         command = Command("sync check", cluster=cluster)
-    elif plan.noun == "kms" and any(action.endswith("-kms-key") for action in actions):
+    elif plan.noun == "kms" and not KMS_KEY_ACTIONS.isdisjoint(actions):
         command = Command("kms key list", cluster=None)
     elif plan.noun == "user":
         from hsmctl.access.user_signing_keys import restoring_command
@@ -102,10 +106,10 @@ def next_command(connection: Connection, plan: Plan, step_results: Mapping[str, 
         command = Command("client check", cluster=_cluster_of_clients(plan))
     elif command is _NEXT_BY_NOUN["client"]:
         command = command.with_changes(plan.subject.removeprefix("client-"), cluster=_cluster_of_clients(plan))
-    if "copy-backup" in actions:
+    if copy_step := actions.get(SharedAction.COPY_BACKUP):
         from hsmctl.cluster.rules.backup import BackupCopyInputs
 
-        command = command.with_changes(options={"--region": BackupCopyInputs.of(actions["copy-backup"].inputs).region})
+        command = command.with_changes(options={"--region": BackupCopyInputs.of(copy_step.inputs).region})
     return for_cluster(command, cluster)
 
 
@@ -184,7 +188,7 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
         from hsmctl.access.mtls_guard import MtlsGuard
 
         plan = connection.use(MtlsGuard).add_restore_warnings(plan, backup_id)
-    if plan.noun == "cluster" and any(step.action == "delete-hsm" for step in plan.steps):
+    if plan.noun == "cluster" and any(step.action == ClusterAction.DELETE_HSM for step in plan.steps):
         from hsmctl.sync.repairing.added_elsewhere import AddedElsewhere
 
         plan = connection.use(AddedElsewhere).add_warning(plan)
@@ -207,7 +211,7 @@ def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
 
 def ask_to_resume(connection: Connection, operation: Operation) -> None:
     """Ask again for the passwords that the remaining deletions of an open operation need."""
-    if any(record.step.action == "delete-hsm" for record in operation.left):
+    if any(record.step.action == ClusterAction.DELETE_HSM for record in operation.left):
         from hsmctl.sync.removing.removal_check import RemovalCheck
 
         connection.use(RemovalCheck).ask_to_resume(operation)
@@ -227,7 +231,10 @@ def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
 
     Return None if the plan neither adds nor deletes HSMs.
     """
-    if not any(step.action in ("wait-hsm", "delete-hsm", "finish-repair") for step in plan.steps):
+    if not any(
+        step.action in (ClusterAction.WAIT_HSM, ClusterAction.DELETE_HSM, ClusterAction.FINISH_REPAIR)
+        for step in plan.steps
+    ):
         return None
     from hsmctl.access.client_updates import ClientUpdates
 

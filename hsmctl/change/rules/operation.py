@@ -29,16 +29,29 @@ from hsmctl.change.rules.plan import (
     plan_from_record,
     precondition_from_record,
 )
+from hsmctl.change.rules.shared_actions import SharedAction
 
 type StepResults = Mapping[str, str]
 """Values by name that steps have returned for later steps, such as the id of a new HSM."""
 
 _WAITS_FOR_AWS = (
-    *("wait-backup", "wait-cluster", "wait-copy", "wait-deleted", "wait-gone", "wait-hsm"),
-    *("wait-key-store", "wait-kms-key"),
+    SharedAction.WAIT_BACKUP,
+    SharedAction.WAIT_CLUSTER,
+    SharedAction.WAIT_COPY,
+    SharedAction.WAIT_DELETED,
+    SharedAction.WAIT_GONE,
+    SharedAction.WAIT_HSM,
+    SharedAction.WAIT_STORE,
+    SharedAction.WAIT_KMS_KEY,
 )
-"""The actions, as the journal stores them, during which AWS is still working on a request."""
-_OTHER_WAITS = ("wait-counts", "wait-csr", "wait-key-copy", "wait-maintenance", "wait-successor")
+"""The actions during which AWS is still working on a request."""
+_OTHER_WAITS = (
+    SharedAction.WAIT_COUNTS,
+    SharedAction.WAIT_CSR,
+    SharedAction.WAIT_KEY_COPY,
+    SharedAction.WAIT_MAINTENANCE,
+    SharedAction.WAIT_SUCCESSOR,
+)
 """The actions that wait for something that AWS does by itself."""
 
 

@@ -11,12 +11,18 @@ from datetime import timedelta
 
 from hsmctl.change.rules.operation import StepState
 from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.change.rules.shared_actions import SharedAction
 from hsmctl.change.rules.shared_inputs import StepHsm
 
-_WAIT_HSM = "wait-hsm"
-_CREATE_HSM = "create-hsm"
-_WAITS_FOR_PREVIOUS = ("wait-cluster", "wait-copy", "wait-deleted", "wait-gone", "wait-key-store", "wait-kms-key")
-"""The actions, as the journal stores them, that only wait for the result of the change before them."""
+_WAITS_FOR_PREVIOUS = (
+    SharedAction.WAIT_CLUSTER,
+    SharedAction.WAIT_COPY,
+    SharedAction.WAIT_DELETED,
+    SharedAction.WAIT_GONE,
+    SharedAction.WAIT_STORE,
+    SharedAction.WAIT_KMS_KEY,
+)
+"""The actions that only wait for the result of the change before them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,9 +43,9 @@ def plan_rows(steps: Sequence[Step]) -> list[PlanRow]:
     follows_change = False
     for number, step in enumerate(steps, 1):
         index = None
-        if step.action == _CREATE_HSM:
+        if step.action == SharedAction.CREATE_HSM:
             requested_hsms[StepHsm.of(step.inputs).name] = len(rows)
-        elif step.action == _WAIT_HSM:
+        elif step.action == SharedAction.WAIT_HSM:
             index = requested_hsms.pop(StepHsm.of(step.inputs).name, None)
         elif step.action in _WAITS_FOR_PREVIOUS and follows_change:
             index = len(rows) - 1

@@ -20,13 +20,14 @@ from typing import Any, NamedTuple
 from hsmctl.change.rules.operation import Operation, OperationState, StepState, apply_record
 from hsmctl.change.rules.packed_records import LASTING_KINDS, PackedRecords
 from hsmctl.change.rules.plan import Step
+from hsmctl.change.rules.shared_actions import SharedAction
 from hsmctl.change.rules.shared_inputs import ClusterAddresses, StepHsm, StepUser
 
 FORMAT = 1
 type Record = Mapping[str, Any]
 
-PASSWORD_ACTIONS = ("create-user", "change-password", "remove-mfa")
-"""The steps that set a password, as the journal names them."""
+PASSWORD_ACTIONS = (SharedAction.CREATE_USER, SharedAction.CHANGE_PASSWORD, SharedAction.REMOVE_MFA)
+"""The steps that set a password."""
 _DRILL_NOUN = "recovery"
 """The noun of the plans of restore tests, which the code calls drills."""
 _DRILL_FIELDS = ("cluster_id", "backup_id", "backup_at", "at", "verdict", "says")
@@ -195,7 +196,7 @@ class Summarizer:
             return
         for step in operation.plan.steps:
             addresses = list(ClusterAddresses.of(step.inputs).cluster_addresses or ())
-            if step.action == "delete-hsm":
+            if step.action == SharedAction.DELETE_HSM:
                 addresses += StepHsm.of(step.inputs).address.split()
             for address in addresses:
                 self._addresses.pop((operation.plan.cluster_id, address), None)
@@ -230,9 +231,9 @@ class Summarizer:
         """
         ids_by_name = self._kept_ids.get(operation.target, {})
         for step in (record.step for record in operation.steps if record.state is StepState.DONE):
-            if step.action == "delete-user":
+            if step.action == SharedAction.DELETE_USER:
                 yield from ids_by_name.pop(_password_topic(step), ())
-            elif step.action == "delete-cluster" and operation.plan.noun != _DRILL_NOUN:
+            elif step.action == SharedAction.DELETE_CLUSTER and operation.plan.noun != _DRILL_NOUN:
                 for ids in self._kept_ids.pop(operation.target, {}).values():
                     yield from ids
 
@@ -285,11 +286,11 @@ def _topics(operation: Operation) -> Iterator[_Topic]:
         yield _Topic("", f"mutual TLS of {target}", _MOST_MTLS_CHANGES)
     for record in operation.steps:
         step = record.step
-        if step.action == "create-hsm" and record.changed:
+        if step.action == SharedAction.CREATE_HSM and record.changed:
             yield _Topic(target, "orders", _MOST_ORDERS)
-        elif step.action == "create-hsm":
+        elif step.action == SharedAction.CREATE_HSM:
             yield _Topic(target, "refused orders", _MOST_RECENT)
-        elif step.action == "delete-hsm" and record.changed and StepHsm.of(step.inputs).last:
+        elif step.action == SharedAction.DELETE_HSM and record.changed and StepHsm.of(step.inputs).last:
             yield _Topic(target, "parking")
         elif step.action in PASSWORD_ACTIONS and record.changed and not StepUser.of(step.inputs).current:
             yield _Topic(target, _password_topic(step))

@@ -18,6 +18,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.change.rules.shared_actions import SharedAction
 from hsmctl.cluster.rules.parking import Parking
 from hsmctl.cluster.rules.past_drills import PastDrill, unresolved_failure, without_failed_backups
 from hsmctl.cluster.rules.safety_checks import existing_hsms, newest_ready
@@ -26,8 +27,8 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms, newest_ready
 class BackupAction(StrEnum):
     """The steps that change backups; the journal stores these words."""
 
-    COPY_BACKUP = "copy-backup"
-    WAIT_COPY = "wait-copy"
+    COPY_BACKUP = SharedAction.COPY_BACKUP
+    WAIT_COPY = SharedAction.WAIT_COPY
     DELETE_BACKUP = "delete-backup"
     RESTORE_BACKUP = "restore-backup"
     RETAIN_BACKUP = "retain-backup"
