@@ -34,7 +34,7 @@ from hsmctl.cluster.hsms import Hsms, wanted_counts
 from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import HsmCreation
-from hsmctl.cluster.rules.scale import balanced_counts, scale_change
+from hsmctl.cluster.rules.scale import ZoneChoice, balanced_counts, scale_change
 from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Connection
 
@@ -534,7 +534,7 @@ def test_balanced_counts_differ_by_at_most_one_and_need_few_changes(total: int) 
 @pytest.mark.parametrize(("is_parked", "kept_zone"), [(True, ZONES[2]), (False, ZONES[1])])
 def test_a_former_zone_ranks_before_an_open_one_only_after_parking(*, is_parked: bool, kept_zone: str) -> None:
     cluster = replace(world.three_hsms(), hsms=()) if is_parked else world.three_hsms()
-    wanted = balanced_counts(cluster, 1, preferred=ZONES[2:], blocked={ZONES[0]: 1, ZONES[2]: 1})
+    wanted = balanced_counts(cluster, 1, ZoneChoice(preferred=ZONES[2:], blocked={ZONES[0]: 1, ZONES[2]: 1}))
     assert wanted[kept_zone] == 1
 
 

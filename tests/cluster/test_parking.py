@@ -15,7 +15,7 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.parking import find_parking
-from hsmctl.cluster.rules.scale import balanced_counts
+from hsmctl.cluster.rules.scale import ZoneChoice, balanced_counts
 from hsmctl.connection import Connection
 from hsmctl.status.status import StatusChecks, StatusOptions
 
@@ -50,7 +50,12 @@ def parking_backup(cluster, operations, backups):
 def scale(connection: Connection, total: int) -> dict[str, str]:
     cluster = connection.account.cluster_or_only(None)
     hsms = connection.use(Hsms)
-    run(connection, hsms.plan_scale(cluster, balanced_counts(cluster, total, hsms.old_addresses(cluster)), NIGHT))
+    run(
+        connection,
+        hsms.plan_scale(
+            cluster, balanced_counts(cluster, total, ZoneChoice(preferred=hsms.old_addresses(cluster))), NIGHT
+        ),
+    )
     return connection.operations.all()[-1].found
 
 
