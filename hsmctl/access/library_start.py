@@ -31,6 +31,7 @@ from hsmctl.token.rules.replica import Replica
 
 _NOT_THE_LIBRARY = (LibraryNotFound, NotServing, UnknownSlot, Unprepared)
 """The errors that come before the library is started, or that concern only hsmctl."""
+_PERMISSION_DENIED = re.compile("[Pp]ermission denied")
 _ABOUT_LOG = re.compile(r"\blog\b|appender", re.IGNORECASE)
 
 
@@ -93,7 +94,7 @@ class LibraryStarts(Service):
 
 def _is_denied_to_login(why: str) -> bool:
     """Return whether the library could not open a file that it needs. Without its log, it complains and goes on."""
-    return any("ermission denied" in line and not _ABOUT_LOG.search(line) for line in why.splitlines())
+    return any(_PERMISSION_DENIED.search(line) and not _ABOUT_LOG.search(line) for line in why.splitlines())
 
 
 def untested_library(host: str, why: str) -> ClientFinding:

@@ -2,8 +2,7 @@
 
 `app/root.py` creates it, as does `app/forms.py` for a form of the terminal UI, and each command gets it as its first
 argument. It holds the options that all commands share, opens the `Connection` to the chosen context on first use, and
-prints the answer with `show`. `"connection" in vars(self)` tests whether that cached property is open, without opening
-it.
+prints the answer with `show`.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -75,6 +74,11 @@ class Session:
         """
         return self.open_connection(load(self.flags, self.environ))
 
+    @property
+    def _is_connected(self) -> bool:
+        """Return whether `connection` is open, without opening it."""
+        return "connection" in vars(self)
+
     def connection_to(self, context: str) -> Connection:
         """Return the connection for another context, for commands that read several contexts.
 
@@ -145,7 +149,7 @@ class Session:
         It may call a cluster by its name only if a person reads the output now, as a table on a terminal
         (`is_read_at_once`). Any other output gets ids.
         """
-        context = self.connection.context if "connection" in vars(self) else Context()
+        context = self.connection.context if self._is_connected else Context()
         names = self.cluster_names() if self.out.is_read_at_once else ClusterNames()
         return replace(shell_context_of(context, self.shell_flags), typed=self.typed_command, cluster_names=names)
 
@@ -162,7 +166,7 @@ class Session:
 
     def cluster_names(self) -> ClusterNames:
         """Return the names of the clusters that this run has already read, without a request to AWS."""
-        if "connection" in vars(self) and "account" in vars(self.connection):
+        if self._is_connected and "account" in vars(self.connection):
             return self.connection.account.names
         return ClusterNames()
 
@@ -175,7 +179,7 @@ class Session:
     @property
     def lacks_configuration(self) -> bool:
         """Return whether the command runs without a context, and there is no configuration file that could have one."""
-        if "connection" in vars(self):
+        if self._is_connected:
             is_chosen = bool(self.connection.context.name)
         else:
             is_chosen = bool(selected_context(self.flags, self.environ))
@@ -187,7 +191,7 @@ class Session:
 
         If no connection is open, the options, the environment and the settings decide.
         """
-        if "connection" in vars(self):
+        if self._is_connected:
             return self.connection.context.environment is ContextKind.LAB
         return (
             self.flags.lab or selected_context(self.flags, self.environ) == LAB or self._emulator_settings is not None
@@ -285,7 +289,7 @@ class Session:
 
     def warn_of_skipped_hosts(self) -> None:
         """Warn on standard error of the skipped client hosts that the answer has not mentioned."""
-        if "connection" in vars(self):
+        if self._is_connected:
             for notice in self.connection.skip_notices.take():
                 self.out.say("warning: " + notice)
 
@@ -387,7 +391,7 @@ class Session:
         be read without a prompt (`is_stored`) is left out. If its user is prompted all the same, a change is asking,
         and a change takes its source from `passwords.USER`.
         """
-        if "connection" not in vars(self):
+        if not self._is_connected:
             return {}
         connection = self.connection
         keys = {}

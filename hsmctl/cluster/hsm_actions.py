@@ -36,7 +36,14 @@ from hsmctl.cluster.hsm_quota import HsmQuota
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.client_ownership import ownership
 from hsmctl.cluster.rules.cluster_steps import DESCRIBE_PERMISSIONS
-from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion, check_created, hsm_deletions, unexpected_size
+from hsmctl.cluster.rules.hsm_steps import (
+    HsmCreation,
+    HsmDeletion,
+    check_created,
+    hsm_deletions,
+    new_hsm_name,
+    unexpected_size,
+)
 from hsmctl.cluster.rules.orders import (
     FOLLOWS_FAILURE,
     HELD_FOR_KEYS,
@@ -537,8 +544,8 @@ def add_steps(cluster: Cluster, zones: Sequence[str], preconditions: tuple[Preco
     steps: list[Step] = []
     for index, zone in enumerate(zones):
         counts[zone] += 1
-        create = create_step(cluster, zone, counts[zone], f"hsm_{index}", preconditions)
-        steps += (create, wait_step(zone, counts[zone], f"hsm_{index}"))
+        create = create_step(cluster, zone, counts[zone], new_hsm_name(index), preconditions)
+        steps += (create, wait_step(zone, counts[zone], new_hsm_name(index)))
     return tuple(steps)
 
 

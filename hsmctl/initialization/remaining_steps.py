@@ -17,7 +17,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.clusters import create_cluster_step, wait_cluster_step
 from hsmctl.cluster.hsm_actions import create_step, wait_step
-from hsmctl.cluster.rules.hsm_steps import check_created, with_old_addresses
+from hsmctl.cluster.rules.hsm_steps import check_created, new_hsm_name, with_old_addresses
 from hsmctl.cluster.rules.initialization import CaKind
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import emptiest_zones, hsm_counts
@@ -102,8 +102,8 @@ def _new_hsm_steps(cluster: Cluster, target: UpTarget) -> list[tuple[Step, Step]
     waits = []
     for number, zone in enumerate(zones, hsm_count):
         counts[zone] += 1
-        creations.append(create_step(cluster, zone, counts[zone], f"hsm_{number}"))
-        waits.append(wait_step(zone, counts[zone], f"hsm_{number}"))
+        creations.append(create_step(cluster, zone, counts[zone], new_hsm_name(number)))
+        waits.append(wait_step(zone, counts[zone], new_hsm_name(number)))
     return list(zip(with_old_addresses(creations, target.old_addresses), waits, strict=True))
 
 

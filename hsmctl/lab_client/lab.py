@@ -27,7 +27,7 @@ from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
-from hsmctl.cluster.rules.hsm_steps import HsmCreation
+from hsmctl.cluster.rules.hsm_steps import HsmCreation, new_hsm_name
 from hsmctl.cluster.rules.initialization import CaChoice, CaKind
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.user import Role
@@ -250,11 +250,9 @@ class LabRunner(Service):
                 if cluster := self._find_lab_cluster(connection):
                     self._check_faults(cluster)
                 next_check = event.elapsed + _SLOW_STEP_TIME
-            for line in _progress_lines(event):
-                # Lines are compared without their indentation and step number.
-                text = line.lstrip(" 0123456789")
+            for margin, text in _progress_lines(event):
                 if text != previous_text:
-                    yield line
+                    yield margin + text
                 previous_text = text
 
 
@@ -327,18 +325,21 @@ def _client_prefixes(connection: Connection, status: LabStatus) -> tuple[str, ..
 
 def _adds_second_hsm(step: Step) -> bool:
     """Return whether a step creates the second HSM. Seed keys are made just before, so that clones get them."""
-    return step.action == ClusterAction.CREATE_HSM and HsmCreation.of(step.inputs).name == "hsm_1"
+    return step.action == ClusterAction.CREATE_HSM and HsmCreation.of(step.inputs).name == new_hsm_name(index=1)
 
 
-def _progress_lines(event: Event) -> Iterator[str]:
-    """Yield the progress line of an event, if it has one. Waiting is reported only after `_SLOW_STEP_TIME`."""
+def _progress_lines(event: Event) -> Iterator[tuple[str, str]]:
+    """Yield the margin, with any step number, and the text of an event's progress line, if it has one.
+
+    Waiting is reported only after `_SLOW_STEP_TIME`.
+    """
     match event:
         case OperationStarted(_, plan):
-            yield plan.title
+            yield "", plan.title
         case StepStarted(number, step):
-            yield f"  {number} {step.says}"
+            yield f"  {number} ", step.says
         case StepProgress(_, text, elapsed) if elapsed > _SLOW_STEP_TIME:
-            yield f"    {text}"
+            yield "    ", text
         case StepProgress() | StepDone() | OperationFinished():
             return
         case _:

@@ -19,6 +19,11 @@ _DEGRADED = "degraded"
 """`_SIZE` and `_DEGRADED` name the step results that report a wrong final size and DEGRADED HSMs."""
 
 
+def new_hsm_name(index: int) -> str:
+    """Return the name of the step result that holds the id of a new HSM; `index` counts from 0."""
+    return f"hsm_{index}"
+
+
 @dataclass(frozen=True, kw_only=True)
 class HsmCreation(Inputs):
     """The inputs of the steps that create an HSM and wait for it."""

@@ -90,7 +90,7 @@ def _with_reference(finding: SyncFinding, key: ReportedKey) -> SyncFinding:
 def _merge_pair(first: SyncFinding, second: SyncFinding) -> SyncFinding:
     return replace(
         first,
-        headline=first.headline.replace("Key", "Key pair", 1),
+        headline=f"Key pair {short_label(first.name)} {first.says}",
         references=(*first.references, *second.references),
         steps=(*first.steps, *second.steps),
     )
