@@ -7,6 +7,7 @@ is listed: an interrupted `cluster create` may have no cluster yet, and an opera
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from typing import NamedTuple
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import HsmctlError
@@ -18,16 +19,27 @@ from hsmctl.status.rules.drill_leftovers import drill_of, find_leftovers
 from hsmctl.status.rules.unfinished import UnfinishedWork, interrupted_work, leftover_work, unread_work
 
 
+class ExaminedOperations(NamedTuple):
+    """The journal's operations, of all accounts, by whether a process is running them."""
+
+    interrupted: Sequence[Operation] = ()
+    running: Sequence[Operation] = ()
+    finished_ids: frozenset[str] = frozenset()
+    """The operations that have no step left."""
+
+
+class UnfinishedReading(NamedTuple):
+    """The unfinished work, and the operations in which it was found; None if the journal could not be read."""
+
+    work: tuple[UnfinishedWork, ...]
+    operations: ExaminedOperations | None
+
+
 class UnfinishedWorkFinder(Service):
     """Reads the journal, and asks AWS only about what it finds there."""
 
-    last_running: tuple[Operation, ...] = ()
-    """The operations that a process was running when the interrupted ones were last looked for."""
-    last_finished_ids: frozenset[str] = frozenset()
-    """The operations that had no step left then."""
-
-    def interrupted(self, operations: Sequence[Operation] | None = None) -> list[Operation]:
-        """Return the open operations, of all accounts, that no process is running, and update `last_running`.
+    def examine(self, operations: Sequence[Operation] | None = None) -> ExaminedOperations:
+        """Return which operations are interrupted, running and finished.
 
         Args:
             operations: The operations to examine; by default those in the journal's summary, which has all open ones.
@@ -35,32 +47,36 @@ class UnfinishedWorkFinder(Service):
         if operations is None:
             operations = self.connection.operations.current()
         open_operations = examine_open_operations(self.connection.operations, operations)
-        self.last_running = tuple(open_operations.running)
-        self.last_finished_ids = frozenset(operation.operation_id for operation in operations if not operation.left)
-        return open_operations.interrupted
+        finished_ids = frozenset(operation.operation_id for operation in operations if not operation.left)
+        return ExaminedOperations(open_operations.interrupted, open_operations.running, finished_ids)
 
     def read(self, seconds: float) -> tuple[UnfinishedWork, ...]:
-        """Return all unfinished work. What cannot be read within `seconds` gives an entry that says so.
+        """Return all unfinished work. What cannot be read within `seconds` gives an entry that says so."""
+        return self.read_with_operations(seconds).work
 
-        AWS is searched for the leftovers of drills only if the journal has an abandoned drill of this account and
-        region. A drill that finishes deletes what it created, and an open one is listed as an interrupted operation.
-        """
+    def read_with_operations(self, seconds: float) -> UnfinishedReading:
+        """Return the same as `read`, and the operations that were examined for it."""
         deadline = self.clock.monotonic() + seconds
         try:
             operations = self._read_with_deadline(self.connection.operations.current, "the journal", deadline)
-            interrupted = self._read_with_deadline(lambda: self.interrupted(operations), "the journal", deadline)
+            examined = self._read_with_deadline(lambda: self.examine(operations), "the journal", deadline)
         except HsmctlError as error:
-            return (unread_work("operations", error),)
-        work = tuple(map(interrupted_work, self._filter_by_region(interrupted, deadline)))
+            return UnfinishedReading((unread_work("operations", error),), None)
+        interrupted = map(interrupted_work, self._filter_by_region(examined.interrupted, deadline))
+        return UnfinishedReading((*interrupted, *self._read_drill_leftovers(operations, deadline)), examined)
+
+    def _read_drill_leftovers(self, operations: Sequence[Operation], deadline: float) -> list[UnfinishedWork]:
+        """Search AWS for leftovers, but only if the journal has an abandoned drill of this account and region.
+
+        A drill that finishes deletes what it created, and an open one is listed as an interrupted operation.
+        """
         abandoned_drills = [operation for operation in operations if _is_abandoned_drill(operation)]
         if not self._filter_by_region(abandoned_drills, deadline):
-            return work
+            return []
         try:
-            return *work, *self._read_with_deadline(
-                lambda: self._find_drill_leftovers(operations), "CloudHSM", deadline
-            )
+            return self._read_with_deadline(lambda: self._find_drill_leftovers(operations), "CloudHSM", deadline)
         except HsmctlError as error:
-            return *work, unread_work("leftovers of drills", error)
+            return [unread_work("leftovers of drills", error)]
 
     def read_unprobed(self, seconds: float) -> tuple[UnfinishedWork, ...]:
         """Return the unfinished work that is on no existing cluster.

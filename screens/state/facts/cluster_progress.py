@@ -243,7 +243,7 @@ def read_progress(connection: Connection, cluster_id: str, started_here: Collect
         # `found` has the results of the finished steps, so the id is there once the cluster was created.
         name = operation.found.get("cluster_id", "")
         target = name or operation.target
-    interrupted = connection.use(UnfinishedWorkFinder).interrupted()
+    interrupted = connection.use(UnfinishedWorkFinder).examine().interrupted
     stopped = tuple(candidate for candidate in interrupted if candidate.target == target)
     progress = ClusterProgress(at=connection.clock.now(), operation=operation, interrupted=stopped)
     cluster = None

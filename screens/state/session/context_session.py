@@ -45,7 +45,6 @@ from hsmctl.screens.state.session.check_logins import (
 from hsmctl.screens.state.session.check_turns import CheckTurns
 from hsmctl.screens.state.session.status_reads import (
     check_hosts,
-    finished_operation_ids,
     read_memory,
     read_metrics,
     read_planned_changes,
@@ -71,6 +70,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.session.outside_changes import Circumstances
     from hsmctl.state.rules.observation import Memory
     from hsmctl.status.rules.timeline import TimelineEvent
+    from hsmctl.status.unfinished import ExaminedOperations
 
 SLOW_SECONDS = 1.5
 """The response time in seconds from which AWS counts as slow."""
@@ -174,6 +174,8 @@ class ContextSession:
         self._reading_status = False
         self._reading_unfinished = False
         self._runs_elsewhere: tuple[RunningChange, ...] = ()
+        self._examined: ExaminedOperations | None = None
+        """The operations of the last reading of the journal that succeeded."""
         self._elsewhere_until = 0.0
         """Until when, on the monotonic clock, the operations of other processes count as running."""
 
@@ -376,8 +378,10 @@ class ContextSession:
             while epoch != self.epoch:
                 epoch = self.epoch
                 statuses = tuple(self.fleet.statuses.values())
-                work = await call(lambda: read_unfinished_work(self.connection))
-                await self._note_runs_elsewhere()
+                work, examined = await call(lambda: read_unfinished_work(self.connection))
+                self._examined = examined or self._examined
+                if self._examined is not None:
+                    await self._note_runs_elsewhere(self._examined)
                 problems = tuple(map(in_change_words, work_problems(statuses, work)))
                 if problems != self.fleet.unfinished:
                     self._set_fleet(self.fleet._replace(unfinished=problems))
@@ -386,19 +390,21 @@ class ContextSession:
         finally:
             self._reading_unfinished = False
 
-    async def _note_runs_elsewhere(self) -> None:
+    async def _note_runs_elsewhere(self, examined: ExaminedOperations) -> None:
         """Record the operations that other processes are running in this account and region, or have finished."""
         from hsmctl.screens.state.facts.running_change import change_from_journal
 
         fleet = self.fleet
         clock = self.connection.clock
-        operations = await call(partial(running_elsewhere, self.connection, fleet.account, fleet.region))
+        operations = await call(
+            partial(running_elsewhere, self.connection, examined.running, fleet.account, fleet.region)
+        )
         earlier_progress = [(run.operation_id, run.done) for run in self._runs_elsewhere]
         self._runs_elsewhere = tuple(
             self._with_cluster_name(change_from_journal(operation, clock.now())) for operation in operations
         )
         self._elsewhere_until = clock.monotonic() + _ELSEWHERE_SECONDS
-        finished_ids = finished_operation_ids(self.connection) - {run.operation_id for run in self.fleet.runs}
+        finished_ids = examined.finished_ids - {run.operation_id for run in self.fleet.runs}
         progress = [(run.operation_id, run.done) for run in self._runs_elsewhere]
         if finished_ids != self.fleet.finished_elsewhere or progress != earlier_progress:
             self._set_fleet(self.fleet._replace(finished_elsewhere=finished_ids))

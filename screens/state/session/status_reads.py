@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from hsmctl.state.rules.observation import Memory
     from hsmctl.status.rules.problem import Problem
     from hsmctl.status.rules.status import ClusterStatus
-    from hsmctl.status.rules.unfinished import UnfinishedWork
+    from hsmctl.status.unfinished import UnfinishedReading
 
 _JOURNAL_SECONDS = 3.0
 """How long a slow shared journal may delay the news that a cluster has lost HSMs."""
@@ -117,27 +117,20 @@ def read_memory(connection: Connection, cluster: Cluster) -> Outcome[Memory]:
     return connection.use(StatusChecks).stored(cluster.cluster_id)
 
 
-def running_elsewhere(connection: Connection, account: str, region: str) -> list[Operation]:
-    """Return the operations of other processes in this account and region, from the journal as it was just read.
+def running_elsewhere(
+    connection: Connection, running: Sequence[Operation], account: str, region: str
+) -> list[Operation]:
+    """Return the operations of other processes in this account and region, out of those that are `running`.
 
     The process may be on another machine or on this one. An operation that names no account or region counts for all.
     """
-    from hsmctl.status.unfinished import UnfinishedWorkFinder
-
     return [
         operation
-        for operation in connection.use(UnfinishedWorkFinder).last_running
+        for operation in running
         if operation.plan.account in ("", account)
         and operation.plan.region in ("", region)
         and (connection.operations.running_elsewhere(operation) or _runs_in_other_local_process(connection, operation))
     ]
-
-
-def finished_operation_ids(connection: Connection) -> frozenset[str]:
-    """Return the ids of the recently finished operations, from the journal as it was just read. It does not block."""
-    from hsmctl.status.unfinished import UnfinishedWorkFinder
-
-    return connection.use(UnfinishedWorkFinder).last_finished_ids
 
 
 def _runs_in_other_local_process(connection: Connection, operation: Operation) -> bool:
@@ -145,15 +138,17 @@ def _runs_in_other_local_process(connection: Connection, operation: Operation) -
     return connection.operations.holder(operation) not in (None, os.getpid())
 
 
-def read_unfinished_work(connection: Connection) -> tuple[UnfinishedWork, ...]:
+def read_unfinished_work(connection: Connection) -> UnfinishedReading:
     """Read the interrupted operations, and the resources that restore tests have left behind.
 
     A context that has only PKCS#11 tokens does not use AWS, so it gets only the operations without an AWS account.
     """
     from hsmctl.status.rules.unfinished import interrupted_work
-    from hsmctl.status.unfinished import UnfinishedWorkFinder
+    from hsmctl.status.unfinished import UnfinishedReading, UnfinishedWorkFinder
 
     finder = connection.use(UnfinishedWorkFinder)
     if has_only_tokens(connection.context):  # the journal also has the work of other contexts, which needs AWS
-        return tuple(interrupted_work(operation) for operation in finder.interrupted() if not operation.plan.account)
-    return finder.read(seconds_left())
+        examined = finder.examine()
+        work = tuple(interrupted_work(operation) for operation in examined.interrupted if not operation.plan.account)
+        return UnfinishedReading(work, examined)
+    return finder.read_with_operations(seconds_left())
