@@ -194,7 +194,9 @@ def test_the_ui_runs_headless(installed: Path, tmp_path: Path) -> None:
 def test_windows_gets_one_line_that_names_wsl(installed: Path, tmp_path: Path, words: tuple[str, ...]) -> None:
     ran = run(installed / "bin" / "python", tmp_path, "-c", ON_SYSTEM, "win32", *words)
     (line,) = ran.stderr.splitlines()
-    assert (ran.returncode, ran.stdout, "WSL" in line) == (2, "", True)
+    assert ran.returncode == 2
+    assert ran.stdout == ""
+    assert "WSL" in line
 
 
 def test_macos_has_the_folders_of_the_manual_and_hints_for_homebrew(installed: Path, tmp_path: Path) -> None:

@@ -183,7 +183,8 @@ def test_the_snapshot_of_a_test_outside_the_sample_does_not_fail_it(project):
     update = [sys.executable, "-m", "pytest", "-psyrupy", "--snapshot-update", "test_picture.py"]
     subprocess.run(update, cwd=project, env=ENVIRONMENT, check=True, capture_output=True)
     run = release(project, "-psyrupy")
-    assert (run.code, PASSED in run.text) == (0, True), run.text
+    assert run.code == 0, run.text
+    assert PASSED in run.text, run.text
 
 
 def test_a_run_that_only_sets_up_passes_nothing(project):

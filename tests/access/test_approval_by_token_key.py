@@ -60,7 +60,8 @@ def test_other_keys_and_tokens_are_refused(world: TokenWorld) -> None:
     bundle = asking(world.folder / "other.json")
     world.ok("key", "generate", "ec", "--label", "curve")
     code, said = sign(world, bundle, "pkcs11:token=alpha;object=curve")
-    assert (code, "CloudHSM accepts only RSA keys of 2048 bits" in said) == (ExitCode.USAGE, True)
+    assert code == ExitCode.USAGE
+    assert "CloudHSM accepts only RSA keys of 2048 bits" in said
     assert sign(world, bundle, "pkcs11:token=beta;object=approval")[0] == ExitCode.CONFLICT
     assert sign(world, bundle, "pkcs11:token=alpha;object=nowhere")[0] == ExitCode.CONFLICT
     assert json.loads(bundle.read_text())["token"]["signatures"] == []

@@ -168,7 +168,8 @@ def test_a_repair_deletes_nobody_whose_role_is_the_same_everywhere(world):
 def test_a_new_password_disables_mfa_only_for_a_locked_user_who_has_it(world, mfa, failures, disabled):
     world.add("alice", replace(ALICE, mfa=mfa, failures=failures))
     ran = world.run("user", "change-password", "alice", "--dry-run")
-    assert (ran.code, "disable MFA" in ran.out) == (ExitCode.OK, disabled)
+    assert ran.code == ExitCode.OK
+    assert ("disable MFA" in ran.out) == disabled
 
 
 @pytest.mark.parametrize(("store", "code"), [(STORE, ExitCode.CONFLICT), (ELSEWHERE, ExitCode.OK)])
@@ -277,7 +278,8 @@ def test_a_new_quorum_that_one_admin_can_undo_gets_a_warning(world, service, val
         world.add(name, Stored("admin", "a password", quorum=True))
     world.cluster.values["quorum"] = quorum_value
     ran = world.run("quorum", "set", service, value, "--bundle", world.folder / "approve.json", "--dry-run")
-    assert (ran.code, "a single admin can undo this" in ran.out + ran.err) == (ExitCode.OK, warned)
+    assert ran.code == ExitCode.OK
+    assert ("a single admin can undo this" in ran.out + ran.err) == warned
 
 
 @pytest.mark.extended

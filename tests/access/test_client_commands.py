@@ -56,7 +56,8 @@ def test_addresses_of_another_time(addresses: tuple[str, ...], says: str, code: 
     made = world()
     made.clients.hosts["app1"] = addresses
     ran = hsmctl(made, "client", "check")
-    assert (ran.code, says in ran.out) == (code, True)
+    assert ran.code == code
+    assert says in ran.out
     assert ran.out.count("next: ") == 1
     wide = hsmctl(made, "client", "check", "-o", "wide").out
     assert f"   next: hsmctl client configure app1 --cluster {CLUSTER}\n" in wide
@@ -114,10 +115,12 @@ def test_the_client_is_tried() -> None:
     made = world()
     made.consoles.cluster.connected.pop()
     ran = hsmctl(made, "client", "check", "app1")
-    assert (ran.code, "connected to 2 of 3 ACTIVE HSMs" in ran.out) == (ExitCode.OK, True)
+    assert ran.code == ExitCode.OK
+    assert "connected to 2 of 3 ACTIVE HSMs" in ran.out
     made.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
     ran = hsmctl(made, "client", "check", "app1")
-    assert (ran.code, "cannot connect: HSM is disconnected" in ran.out) == (ExitCode.NO, True)
+    assert ran.code == ExitCode.NO
+    assert "cannot connect: HSM is disconnected" in ran.out
     assert f"   next: hsmctl net probe {CLUSTER} --client app1" in ran.out
     assert f"net probe {CLUSTER} --client app1" in hsmctl(made, "client", "check", "app1", "--cluster", CLUSTER).out
     made.clients.mode = 0o666
@@ -171,7 +174,8 @@ def test_what_is_wrong_with_a_host_is_mended_by_one_plan(tmp_path: Path) -> None
     assert hsmctl(made, *words, folder=tmp_path, context=context(ca)).code == ExitCode.OK
     assert hsmctl(made, "client", "check", "app1").code == ExitCode.OK
     again = hsmctl(made, *words, folder=tmp_path, context=context(ca))
-    assert (again.code, "nothing to fix" in again.err) == (ExitCode.CONFLICT, True)
+    assert again.code == ExitCode.CONFLICT
+    assert "nothing to fix" in again.err
 
 
 def test_the_ca_is_installed_only_if_it_is_one(tmp_path: Path) -> None:

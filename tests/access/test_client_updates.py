@@ -99,7 +99,8 @@ def test_a_stranded_host_is_in_the_title_and_in_status_until_it_is_configured(fl
     assert plan["warnings"][0].startswith("app2 will have NO VALID HSM ADDRESS")
     assert "client app2  needs new addresses" in fleet.run(*REMOVE, NO_UPDATE).out
     status = fleet.run("status", "-o", "nagios")
-    assert (status.code, "app2 has no valid HSM address" in status.out) == (2, True)
+    assert status.code == 2
+    assert "app2 has no valid HSM address" in status.out
     assert fleet.run("client", "configure", "--all").code == 0
     assert "valid HSM address" not in fleet.run("status").out
 

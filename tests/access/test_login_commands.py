@@ -88,4 +88,6 @@ def test_reset_of_an_unknown_user_lists_the_refused_ones(folder: Path) -> None:
 def test_the_whole_pin_in_place_of_the_password_is_refused_before_a_login(tmp_path: Path) -> None:
     context = replace(lab_context(), user="ops_cu", password=Source(SourceKind.COMMAND, ("echo", "ops_cu:secret")))
     ran = hsmctl(World(), "key", "list", "--on", HSMS[0], context=context, folder=tmp_path)
-    assert (ran.code, "begins with 'ops_cu:'" in ran.err, "secret" in ran.err) == (ExitCode.USAGE, True, False)
+    assert ran.code == ExitCode.USAGE
+    assert "begins with 'ops_cu:'" in ran.err
+    assert "secret" not in ran.err

@@ -61,7 +61,8 @@ def test_an_anchor_is_registered_on_every_hsm_and_mended_where_it_is_missing(anc
     assert hsmctl(world, "mtls", "register", str(anchor), folder=tmp_path).code == ExitCode.OK
     world.consoles.cluster.anchors["0x01"][1].discard(HSMS[1])
     status = hsmctl(world, "mtls", "status")
-    assert (status.code, "×  0x01    inconsistent" in status.out) == (ExitCode.NO, True)
+    assert status.code == ExitCode.NO
+    assert "×  0x01    inconsistent" in status.out
     assert hsmctl(world, "mtls", "register", str(anchor), folder=tmp_path).code == ExitCode.OK
     assert hsmctl(world, "mtls", "status").code == ExitCode.OK
 

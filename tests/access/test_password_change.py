@@ -540,7 +540,8 @@ def test_nothing_is_written_without_the_password_of_the_admin(tmp_path: Path, li
     vault = Vault(tmp_path, "file")
     (tmp_path / "admin").unlink()
     ran = hsmctl(vault, *line.format(folder=tmp_path).split(), context=vault.context, folder=tmp_path)
-    assert (ran.code != 0, str(tmp_path / "admin") in ran.err) == (True, True)
+    assert ran.code != 0
+    assert str(tmp_path / "admin") in ran.err
     assert not vault.connect().operations.all()
     assert [path.name for pattern in ("bob*", "crypto_user*") for path in tmp_path.glob(pattern)] == ["crypto_user"]
 

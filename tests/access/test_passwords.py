@@ -112,7 +112,9 @@ def test_a_secret_that_cannot_be_read_costs_no_login(tmp_path: Path, error: str,
     outside = Unattended(tmp_path)
     outside.stored.error = error
     ran = outside.run("user", "delete", "crypto_user", "--confirm", world.CLUSTER[-6:])
-    assert (ran.code, says in ran.err, outside.consoles.cluster.attempts) == (code, True, [])
+    assert ran.code == code
+    assert says in ran.err
+    assert outside.consoles.cluster.attempts == []
 
 
 def test_a_policy_covers_exactly_the_named_secrets() -> None:

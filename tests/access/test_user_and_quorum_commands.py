@@ -143,7 +143,8 @@ def test_a_missing_user_is_replicated_and_nothing_else_is(tmp_path: Path) -> Non
     before = dict(world.consoles.cluster.users[HSMS[0]])
     del world.consoles.cluster.users[HSMS[2]]["crypto_user"]
     ran = hsmctl(world, *words, folder=tmp_path)
-    assert (ran.code, "set its current password" in ran.err) == (ExitCode.OK, True)
+    assert ran.code == ExitCode.OK
+    assert "set its current password" in ran.err
     assert (held(world, "crypto_user"), world.consoles.cluster.users[HSMS[0]]) == (list(HSMS), before)
 
 
@@ -152,7 +153,8 @@ def test_a_registration_that_differs_is_its_owners_business(tmp_path: Path) -> N
     users = world.consoles.cluster.users[HSMS[2]]
     users["bob"] = replace(users["bob"], quorum=False)
     ran = hsmctl(world, "user", "repair", "bob", folder=tmp_path)
-    assert (ran.code, "hsmctl quorum register bob" in ran.err) == (ExitCode.CONFLICT, True)
+    assert ran.code == ExitCode.CONFLICT
+    assert "hsmctl quorum register bob" in ran.err
 
 
 def test_another_role_somewhere_is_repaired_only_when_the_right_one_is_named_and_confirmed(tmp_path: Path) -> None:
@@ -180,7 +182,8 @@ def test_an_admin_who_is_not_sound_is_mended_by_another(tmp_path: Path) -> None:
     users = world.consoles.cluster.users[HSMS[0]]
     users["admin"] = replace(users["admin"], failures=5)
     ran = hsmctl(world, "user", "repair", "crypto_user", folder=tmp_path)
-    assert (ran.code, "hint: --admin alice" in ran.err) == (ExitCode.CONFLICT, True)
+    assert ran.code == ExitCode.CONFLICT
+    assert "hint: --admin alice" in ran.err
     assert hsmctl(world, "user", "repair", "admin", "--admin", "alice", folder=tmp_path).code == ExitCode.OK
 
 
@@ -219,9 +222,11 @@ def test_the_user_of_kms_is_made_and_changed_while_its_key_store_is_disconnected
     assert (made.code, held(world, "kmsuser")) == (ExitCode.OK, list(HSMS))
     assert "hsmctl kms store repair" in made.err
     changed = hsmctl(world, "user", "change-password", "kmsuser", folder=tmp_path)
-    assert (changed.code, "hsmctl kms store repair" in changed.err) == (ExitCode.OK, True)
+    assert changed.code == ExitCode.OK
+    assert "hsmctl kms store repair" in changed.err
     gone = hsmctl(world, "user", "delete", "kmsuser", "--confirm", END, folder=tmp_path)
-    assert (gone.code, "hsmctl kms" in gone.err) == (ExitCode.OK, False)
+    assert gone.code == ExitCode.OK
+    assert "hsmctl kms" not in gone.err
 
 
 @pytest.mark.parametrize("state", ["connected", "connecting", "disconnecting", "failed", "unknown"])
@@ -284,7 +289,8 @@ def test_a_user_is_made_with_two_signatures_after_a_token_that_nobody_signed(key
 
     def sign(name: str) -> None:
         ran = hsmctl(world, "quorum", "sign", str(bundle), "--user", name, "--key", str(key), folder=tmp_path)
-        assert (ran.code, "create alice as crypto-user" in ran.err) == (ExitCode.OK, True)
+        assert ran.code == ExitCode.OK
+        assert "create alice as crypto-user" in ran.err
 
     nothing = [lambda: None] * 600
     world = with_approvers(World(clock=BusyClock(*nothing, lambda: sign("bob"), lambda: sign("carol"))), "bob", "carol")
@@ -302,7 +308,8 @@ def test_a_bundle_is_signed_before_its_end_and_by_a_key_of_ones_own(key: Path, t
     create(world, tmp_path, "--bundle", str(bundle))  # nobody signs in an hour
     world.clock.sleep(5)
     late = hsmctl(world, "quorum", "sign", str(bundle), "--user", "bob", "--key", str(key), folder=tmp_path)
-    assert (late.code, "the quorum token of this bundle: it expired" in late.err) == (ExitCode.CONFLICT, True)
+    assert late.code == ExitCode.CONFLICT
+    assert "the quorum token of this bundle: it expired" in late.err
     fresh = World()
     open_key = tmp_path / "open.pem"
     open_key.write_bytes(key.read_bytes())
@@ -324,9 +331,11 @@ def test_a_signature_by_another_key_or_user_is_refused_when_it_is_made(key: Path
 
     def approve() -> None:
         wrong = sign("bob", key)
-        assert (wrong.code, "this is not the approval key of bob" in wrong.err) == (ExitCode.CONFLICT, True)
+        assert wrong.code == ExitCode.CONFLICT
+        assert "this is not the approval key of bob" in wrong.err
         stranger = sign("eve", key)
-        assert (stranger.code, "approvers are admin, bob, carol" in stranger.err) == (ExitCode.CONFLICT, True)
+        assert stranger.code == ExitCode.CONFLICT
+        assert "approvers are admin, bob, carol" in stranger.err
         assert sign("bob", other).code == sign("bob", key, "--replaced").code == ExitCode.OK
         assert sign("carol", key).code == ExitCode.OK  # nobody knows her key
 
@@ -340,7 +349,8 @@ def test_one_token_of_a_service_is_open_at_a_time(tmp_path: Path) -> None:
     cluster = world.consoles.cluster
     cluster.values["user"], cluster.one_token, cluster.tokens = 2, True, {"old": ("bob", "user")}
     ran = create(world, tmp_path, "--bundle", bundle)
-    assert (ran.code, "bob already requested approval" in ran.err) == (ExitCode.CONFLICT, True)
+    assert ran.code == ExitCode.CONFLICT
+    assert "bob already requested approval" in ran.err
     assert cluster.tokens == {"old": ("bob", "user")}  # it is not ours to delete
     cluster.tokens, cluster.lists_tokens = {"old": ("admin", "user")}, False
     ran = create(world, tmp_path, "--bundle", bundle)
@@ -351,7 +361,8 @@ def test_one_token_of_a_service_is_open_at_a_time(tmp_path: Path) -> None:
 def test_quorum_values_need_one_approver_more(key: Path, tmp_path: Path) -> None:
     world = with_approvers(World(), "bob")
     ran = hsmctl(world, "quorum", "set", "user", "2", folder=tmp_path)
-    assert (ran.code, "it needs 3 registered approvers" in ran.err) == (ExitCode.CONFLICT, True)
+    assert ran.code == ExitCode.CONFLICT
+    assert "it needs 3 registered approvers" in ran.err
     for users in world.consoles.cluster.users.values():
         users["carol"] = replace(users["bob"], quorum=False)
     assert hsmctl(world, "quorum", "register", "carol", "--key", str(key), folder=tmp_path).code == ExitCode.OK
@@ -388,7 +399,8 @@ def test_a_quorum_is_switched_off_by_0_and_by_1(key: Path, tmp_path: Path) -> No
     world = with_approvers(World(), "bob", "carol")
     for off in ("0", "1"):
         on = hsmctl(world, "quorum", "set", "user", "2", folder=tmp_path)
-        assert (on.code, "a single admin can undo this" in on.err) == (ExitCode.OK, True)
+        assert on.code == ExitCode.OK
+        assert "a single admin can undo this" in on.err
         assert hsmctl(world, "quorum", "set", "user", off, folder=tmp_path).code == ExitCode.OK
         assert world.consoles.cluster.values["user"] == 1
 

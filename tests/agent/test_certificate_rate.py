@@ -37,7 +37,8 @@ def test_a_full_certificate_storage_is_listed_with_two_reads_for_each(refusal):
     token = Throttled(10, refusal)
     listed = ObjectReader(token, 1, token.sleep).page(list(range(60)))
     assert all(each["label"] == b"www".hex() and each["material"] for each in listed)
-    assert (len(token.reads), token.now < 15) == (120, True)
+    assert len(token.reads) == 120
+    assert token.now < 15
 
 
 def test_a_search_for_certificates_needs_one_read_for_each():

@@ -99,4 +99,5 @@ def test_a_baseline_that_is_compared_is_renewed_only_while_nothing_is_lost(folde
     assert hsmctl(World(keys=seed_keys(5)), *rolling).code == ExitCode.OK
     for _ in range(2):
         ran = hsmctl(World(keys=seed_keys(4)), *rolling)
-        assert (ran.code, "was not updated" in ran.err) == (ExitCode.NO, True)
+        assert ran.code == ExitCode.NO
+        assert "was not updated" in ran.err

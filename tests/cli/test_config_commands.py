@@ -84,7 +84,8 @@ def test_check_finds_what_would_fail_later(tmp_path: Path, text: str, said: str)
     write_private(tmp_path / "pin with blank", b"123456 \n")
     (tmp_path / "config.toml").write_text(f"[context.prod]\n{text}\n")
     ran = hsmctl(World(), "config", "check", folder=tmp_path, environ={"HOME": str(tmp_path)})
-    assert (ran.code, said in ran.out) == (ExitCode.NO, True), ran.out + ran.err
+    assert ran.code == ExitCode.NO, ran.out + ran.err
+    assert said in ran.out, ran.out + ran.err
     assert "has 1 problem\n" in ran.out
 
 
@@ -99,7 +100,8 @@ def test_check_finds_what_would_fail_later(tmp_path: Path, text: str, said: str)
 def test_check_finds_wrong_variables(tmp_path: Path, name: str, value: str, says: str) -> None:
     (tmp_path / "config.toml").write_text("[context.prod]\n")
     ran = hsmctl(World(), "config", "check", folder=tmp_path, environ={name: value})
-    assert (ran.code, f"{name}: {says}\n" in ran.out) == (ExitCode.NO, True), ran.out
+    assert ran.code == ExitCode.NO, ran.out
+    assert f"{name}: {says}\n" in ran.out, ran.out
 
 
 def test_check_of_a_complete_context_finds_nothing(tmp_path: Path) -> None:
@@ -112,7 +114,8 @@ def test_check_of_a_complete_context_finds_nothing(tmp_path: Path) -> None:
         '[[context.prod.clients]]\nname = "b"\nsource = "i-0a1b2c3d4e5f60718"\n[ui]\ntheme = "hsmctl-contrast"\n'
     )
     ran = hsmctl(World(), "config", "check", folder=tmp_path, environ={"HOME": str(tmp_path)})
-    assert (ran.code, "no errors" in ran.out) == (ExitCode.OK, True), ran.out
+    assert ran.code == ExitCode.OK, ran.out
+    assert "no errors" in ran.out, ran.out
 
 
 def test_check_reports_that_the_named_file_is_missing(tmp_path: Path) -> None:

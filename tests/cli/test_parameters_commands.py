@@ -45,13 +45,15 @@ def test_a_cluster_is_given_in_either_way(words: list[str]) -> None:
 
 def test_the_option_leaves_the_other_arguments_to_the_command() -> None:
     plan = hsmctl(World(), "cluster", "tag", "owner=payments", "--cluster", CLUSTER, "--dry-run")
-    assert (plan.code, "set tags owner=payments" in plan.out) == (ExitCode.OK, True)
+    assert plan.code == ExitCode.OK
+    assert "set tags owner=payments" in plan.out
     assert hsmctl(World(), "status", "--cluster", CLUSTER, "--cluster", "lab").code != ExitCode.USAGE
 
 
 def test_a_cluster_in_both_ways_is_a_usage_error() -> None:
     ran = hsmctl(World(), "hsm", "list", CLUSTER, "--cluster", "lab")
-    assert (ran.code, "unexpected extra argument" in ran.err) == (ExitCode.USAGE, True)
+    assert ran.code == ExitCode.USAGE
+    assert "unexpected extra argument" in ran.err
 
 
 def test_an_output_file_is_given_by_the_same_option(tmp_path: Path) -> None:
@@ -65,7 +67,8 @@ def test_a_second_name_of_an_option_works_and_is_not_shown() -> None:
     for name in ("--cluster-id", "--cluster"):
         assert hsmctl(World(), "hsm", "list", name, CLUSTER).code == ExitCode.OK
     shown = hsmctl(World(), "hsm", "list", "--help-all").out.partition("EXAMPLES")[0]
-    assert ("--cluster CLUSTER" in shown, "--cluster-id" in shown) == (True, False)
+    assert "--cluster CLUSTER" in shown
+    assert "--cluster-id" not in shown
 
 
 def test_describe_is_show() -> None:

@@ -32,7 +32,8 @@ def test_a_sync_check_has_a_limit_too_and_keeps_what_aws_counts(monkeypatch: pyt
     world.consoles = HangingConsoles(world.consoles.cluster, threading.Event())
     world.estate.keys = {HSMS[1]: [4.0, 4.0]}
     ran = hsmctl(world, "sync", "check", "--via", "host")
-    assert (ran.code, f"4 on {HSMS[1]}" in ran.out) == (ExitCode.NO, True)
+    assert ran.code == ExitCode.NO
+    assert f"4 on {HSMS[1]}" in ran.out
 
 
 def ignoring() -> None:

@@ -60,7 +60,8 @@ def test_an_unknown_or_ambiguous_name_is_refused_and_the_clusters_are_listed(
 
 def test_an_unknown_id_is_not_found() -> None:
     ran = hsmctl(World(plane=FakePlane(ONE)), "hsm", "list", "cluster-zzzzzzzzzzz")
-    assert (ran.code, "cluster-zzzzzzzzzzz not found" in ran.err) == (ExitCode.CONFLICT, True)
+    assert ran.code == ExitCode.CONFLICT
+    assert "cluster-zzzzzzzzzzz not found" in ran.err
 
 
 def test_a_command_without_its_cluster_lists_the_names_and_the_option() -> None:

@@ -116,7 +116,8 @@ def test_the_file_that_a_variable_names_is_checked_too(folder: Path, monkeypatch
 )
 def test_old_releases_are_named(version: str, hsm_type: str, level: FindingLevel, says: str) -> None:
     found, said = judge_release(version, hsm_type)
-    assert (found, says in said) == (level, True)
+    assert found == level
+    assert says in said
 
 
 DUAL = [

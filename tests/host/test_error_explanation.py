@@ -50,7 +50,8 @@ def test_other_numbers_are_no_return_values(text: str) -> None:
 def test_an_error_of_the_java_provider_is_explained_once() -> None:
     said = "Incorrect credentials are passed for this operation: Incorrect authentication credentials."
     (explained,) = explain(f"com.amazonaws.cloudhsm.jce.jni.exception.FailedLoginException: {said}")
-    assert (explained.source, "password" in explained.means) == ("java", True)
+    assert explained.source == "java"
+    assert "password" in explained.means
 
 
 @pytest.mark.parametrize(

@@ -139,7 +139,8 @@ def test_without_such_a_host_the_answer_is_unknown(lab: OriginalAndCopy, reader:
     lab.point("app1", other)
     lab.point("app2", other, cluster)
     ended, hosts = run(lab, reader, cluster)
-    assert (hosts, ended.code in READERS[reader]) == (set(), True), ended.text
+    assert hosts == set(), ended.text
+    assert ended.code in READERS[reader], ended.text
     assert f"app1 serves {other}" in " ".join(ended.text.split())
 
 

@@ -97,21 +97,24 @@ def test_a_cluster_without_hsms_never_passes(via: str) -> None:
     world = two_clusters()
     world.plane.held[COPY] = replace(copy(), hsms=())
     ran = hsmctl(world, "sync", "check", COPY, "--via", via)
-    assert (ran.code, "has no ACTIVE HSM" in ran.out) == (ExitCode.UNKNOWN, True)
+    assert ran.code == ExitCode.UNKNOWN
+    assert "has no ACTIVE HSM" in ran.out
 
 
 def test_client_check_fails_a_component_that_has_addresses_of_two_clusters() -> None:
     world = two_clusters()
     world.clients.hosts["app1"] += (OF_COPY,)
     ran = hsmctl(world, "client", "check", "app1", "--cluster", CLUSTER)
-    assert (ran.code, f"has addresses of {COPY}" in ran.out) == (ExitCode.NO, True)
+    assert ran.code == ExitCode.NO
+    assert f"has addresses of {COPY}" in ran.out
 
 
 def test_a_host_of_another_cluster_is_not_advised_away_and_fails_no_audit() -> None:
     world = two_clusters()
     world.clients.hosts["app2"] = (OF_COPY,)
     ran = hsmctl(world, "client", "check", "--cluster", CLUSTER)
-    assert (ran.code, f"serves {COPY}" in ran.out) == (ExitCode.NO, True)
+    assert ran.code == ExitCode.NO
+    assert f"serves {COPY}" in ran.out
     assert not re.search("client (fix|configure|install-ca)", ran.out)
     assert "app2" not in hsmctl(world, "status", CLUSTER, "--no-reach").out
     assert hsmctl(world, "posture", "check", CLUSTER, "--rule", "AV-09").code == ExitCode.OK

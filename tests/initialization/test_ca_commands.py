@@ -112,7 +112,8 @@ def sign(world: CaWorld, key: str, *more: str) -> Ran:
 def test_a_key_on_the_token_signs_and_openssl_verifies_it(world: CaWorld, label: str) -> None:
     world.verified()
     signing = sign(world, label, "--ca-cert", f"{label}.crt")
-    assert (signing.code, ".customer_ca " in signing.err) == (0, True)
+    assert signing.code == 0
+    assert ".customer_ca " in signing.err
     Path("signed.pem").write_text(world.ceremonies.documents[CLUSTER, "signed.pem"])
     signed = x509.load_pem_x509_certificate(Path("signed.pem").read_bytes())
 
@@ -139,7 +140,8 @@ def test_a_whole_initialization_with_key_and_certificate_on_the_token(world: CaW
 
 def refused(world: CaWorld, ran: Ran, code: ExitCode, says: str) -> None:
     """The command was refused for this reason, the key was not used, and nothing was stored."""
-    assert (ran.code, says in ran.err) == (code, True), ran.err
+    assert ran.code == code, ran.err
+    assert says in ran.err, ran.err
     assert (CLUSTER, "signed.pem") not in world.ceremonies.documents
     assert world.signatures() == []
 

@@ -107,7 +107,8 @@ def test_it_pauses_for_an_offline_ca(region: EmptyRegion, tmp_path: Path) -> Non
     (tmp_path / "ca.pem").write_text(world.customer_ca())
     offline = (*UP, "--trust-anchor", f"{tmp_path}/ca.pem", "--csr-out", f"{tmp_path}/orders.csr")
     paused = region.run(*offline)
-    assert (paused.code, "--signed-cert FILE" in paused.out) == (6, True)
+    assert paused.code == 6
+    assert "--signed-cert FILE" in paused.out
     assert "CERTIFICATE REQUEST" in (tmp_path / "orders.csr").read_text()
     assert region.run(*offline, "--signed-cert", f"{tmp_path}/ca.pem").code == 0
     region.check_complete()
@@ -169,14 +170,16 @@ def test_nothing_is_bought_unless_each_user_has_a_name_and_a_password(
     region: EmptyRegion, options: tuple[str, ...], context: Context, says: str
 ) -> None:
     ran = region.run(*UP, *options, context=context)
-    assert (says in ran.err, region.plane.held) == (True, {})
+    assert says in ran.err
+    assert region.plane.held == {}
 
 
 def test_nothing_is_bought_if_the_context_trusts_another_ca(region: EmptyRegion) -> None:
     other_ca = region.folder / "other-ca.pem"
     other_ca.write_text(certificates.root("other", world.NOW).pem)
     ran = region.run(*UP, context=replace(CONTEXT, customer_ca=other_ca))
-    assert ("is a different CA" in ran.err, region.plane.held) == (True, {}), ran.err
+    assert "is a different CA" in ran.err, ran.err
+    assert region.plane.held == {}, ran.err
 
 
 def test_a_deleted_cluster_leaves_its_name_free_and_an_unknown_id_is_no_name(region: EmptyRegion) -> None:
@@ -227,13 +230,16 @@ def test_nothing_is_bought_if_the_file_of_a_new_ca_exists(region: EmptyRegion) -
     key = region.folder / "ca.key"
     key.write_text("another key")
     ran = region.run(*UP, "--ca-key-out", str(key))
-    assert (str(key) in ran.err, key.read_text(), region.plane.held) == (True, "another key", {})
+    assert str(key) in ran.err
+    assert key.read_text() == "another key"
+    assert region.plane.held == {}
 
 
 def test_a_complete_cluster_keeps_its_hsms_and_accepts_its_own_mode(region: EmptyRegion) -> None:
     region.run(*UP)
     ran = region.run("cluster", "up", "orders", "--hsms", "2", "--mode", "fips")
-    assert (ran.code, "its 3 HSMs are all kept" in ran.err) == (0, True), ran.err
+    assert ran.code == 0, ran.err
+    assert "its 3 HSMs are all kept" in ran.err, ran.err
     region.check_complete()
 
 

@@ -105,7 +105,8 @@ def original(region: Region) -> Region:
 def test_every_free_host_is_set_up_and_one_of_another_cluster_is_named(region: Region) -> None:
     region.clients.hosts["app3"] = OTHER
     ran = region.run(*UP)
-    assert (ran.code, "app3 is not set up: it is configured for another cluster" in ran.err) == (0, True)
+    assert ran.code == 0
+    assert "app3 is not set up: it is configured for another cluster" in ran.err
     assert region.clients.hosts == {"app1": region.addresses(), "app2": region.addresses(), "app3": OTHER}
     assert "nothing to change" in region.run(*UP).out
 
@@ -164,7 +165,9 @@ def test_a_further_host_that_fails_or_was_taken_leaves_no_operation_open(region:
 
     region.clients.configure = failing
     ran = region.run(*UP)
-    assert (ran.code, "app2 is not set up" in ran.err, region.clients.hosts["app3"]) == (6, True, OTHER)
+    assert ran.code == 6
+    assert "app2 is not set up" in ran.err
+    assert region.clients.hosts["app3"] == OTHER
     assert [operation.state for operation in region.hsmctl().operations.all()] == ["finished"]
 
 
@@ -177,7 +180,8 @@ def test_the_ca_is_written_before_the_configure_tool_runs(region: Region) -> Non
 def test_one_hsm_ends_and_the_availability_check_stays(region: Region, availability_check: bool) -> None:
     region.clients.check = availability_check
     ran = region.run(*UP, "--hsms", "1")
-    assert (ran.code, "keys were not checked" in ran.err) == (0, availability_check)
+    assert ran.code == 0
+    assert ("keys were not checked" in ran.err) == availability_check
     assert region.clients.check is availability_check
 
 
@@ -281,7 +285,9 @@ def test_a_restore_without_a_further_crypto_user_is_finished_but_not_called_comp
     original.plane.held[cluster.cluster_id] = replace(cluster, source_backup_id=BACKUP)
     words = ("cluster", "up", "orders", "--from-backup", BACKUP, "--hsms", "4", "--confirm", "orders")
     ran = original.run(*words, context=replace(CONTEXT, crypto_users=("billing",)))
-    assert (ran.code, "crypto_users names billing" in ran.err, "not finished" in ran.err) == (6, True, False)
+    assert ran.code == 6
+    assert "crypto_users names billing" in ran.err
+    assert "not finished" not in ran.err
 
 
 def restore_with_a_newer_password(region: Region):
@@ -296,7 +302,8 @@ def test_a_restore_with_a_refused_password_is_finished_and_its_advice_works(orig
     ran = restore_with_a_newer_password(original)
     (name,) = original.plane.held
     change = f"user change-password app --sink secretsmanager:NAME --cluster {name}"
-    assert (ran.code, f"hsmctl {change}" in ran.err) == (6, True), ran.err
+    assert ran.code == 6, ran.err
+    assert f"hsmctl {change}" in ran.err, ran.err
     assert ran.out.startswith("▲ orders")
     changed = original.run(*change.split())
     assert changed.code == 0, changed.out + changed.err
@@ -376,7 +383,8 @@ def test_a_shared_password_is_kept_and_a_denied_read_does_not_fail_a_deletion(or
     original.plane.held[world.CLUSTER] = world.three_hsms()
     original.outside[GroupLeftovers] = SimpleNamespace(groups_referring_to=denied)
     ran = original.run("cluster", "delete", name, "--confirm", name[-6:])
-    assert (ran.code, "delete-secret" in ran.out) == (0, False)
+    assert ran.code == 0
+    assert "delete-secret" not in ran.out
     assert f"keep it for {world.CLUSTER}" in ran.out
     assert "not checked: ec2:DescribeSecurityGroups" in ran.out
 
@@ -389,7 +397,8 @@ def test_passwords_are_kept_for_a_restored_cluster_whose_settings_lack_them(orig
     ran = original.run(
         "cluster", "delete", name, "--confirm", name[-6:], context=replace(CONTEXT, cluster=own_settings)
     )
-    assert (ran.code, "delete-secret" in ran.out) == (0, False)
+    assert ran.code == 0
+    assert "delete-secret" not in ran.out
     assert f"keep it for {world.CLUSTER}, restored from its backup" in ran.out
 
 
@@ -439,7 +448,9 @@ def test_a_deletion_names_only_hosts_with_addresses_that_the_cluster_had(origina
     )
     list(connection.operations.apply(plan, Playbook(actions={"delete-hsm": stand_in(lambda *_: (yield from ()))})))
     ran = original.run("cluster", "delete", name, "--confirm", name[-6:])
-    assert (ran.code, "app1 still has its addresses" in ran.out, "app1" in ran.out) == (0, is_named, is_named)
+    assert ran.code == 0
+    assert ("app1 still has its addresses" in ran.out) == is_named
+    assert ("app1" in ran.out) == is_named
 
 
 @pytest.mark.parametrize(

@@ -118,7 +118,8 @@ def test_cluster_activate_works_without_an_interactive_mode(region: Region) -> N
 
 def test_a_crypto_user_without_a_password_is_not_advised_again(region: Region) -> None:
     refusal = region.run(*UP, context=replace(CONTEXT, password=None)).err
-    assert ("set password " in refusal, "set user " in refusal) == (True, False)
+    assert "set password " in refusal
+    assert "set user " not in refusal
 
 
 def test_an_old_cli_is_refused_and_an_unsupported_one_is_named(region: Region) -> None:
@@ -127,7 +128,8 @@ def test_an_old_cli_is_refused_and_an_unsupported_one_is_named(region: Region) -
     assert region.states() == []
     region.with_release("5.12.0")
     plan = region.run(*UP, "--dry-run")
-    assert (plan.code, "no longer supported" in plan.out) == (0, True)
+    assert plan.code == 0
+    assert "no longer supported" in plan.out
 
 
 @pytest.mark.parametrize("printed", ["cloudhsm-cli 5.17.2\r\n", "Welcome to Ubuntu 22.04.3\r\ncloudhsm-cli 5.17.2\r\n"])
@@ -151,7 +153,8 @@ def test_a_blocked_path_is_refused_and_an_unknown_one_only_warns(region: Region)
     for unknown, says in ((replace(open_path, doubt=ACL), "may not reach"), (Denied("ec2"), "was not checked")):
         region.path = unknown
         plan = region.run(*UP, "--dry-run", context=WITH_SOURCE)
-        assert (plan.code, says in plan.out) == (0, True), plan.err
+        assert plan.code == 0, plan.err
+        assert says in plan.out, plan.err
 
 
 def test_the_host_must_be_one_that_the_group_will_allow(region: Region) -> None:
@@ -161,14 +164,16 @@ def test_the_host_must_be_one_that_the_group_will_allow(region: Region) -> None:
     assert region.run(*dry_run, "--admit", "sg-0a", context=in_aws).code == 0
     assert "will not allow app1" in region.run(*dry_run, "--admit", "10.9.0.0/16", context=in_aws).out
     without_source = region.run(*dry_run, context=replace(in_aws, clients=()))
-    assert (without_source.code, "will not allow app1" in without_source.out) == (5, True)
+    assert without_source.code == 5
+    assert "will not allow app1" in without_source.out
 
 
 def test_a_host_can_be_admitted_while_the_plan_pauses_for_an_offline_ca(region: Region) -> None:
     in_aws = replace(CONTEXT, kind=ContextKind.AWS)
     anchor = region.offline()[:2]
     plan = region.run(*UP, *anchor, "--csr-out", f"{region.folder}/orders.csr", "--dry-run", context=in_aws)
-    assert (plan.code, "will not allow app1" in plan.out) == (0, True), plan.err
+    assert plan.code == 0, plan.err
+    assert "will not allow app1" in plan.out, plan.err
 
 
 @pytest.mark.parametrize(
@@ -191,7 +196,9 @@ def test_admission_is_known_only_from_what_was_read(sources, prefix, names, admi
 def test_the_hsm_quota_refuses_and_its_documented_default_warns(region: Region) -> None:
     dry_run = ("cluster", "up", "orders", "--dry-run", "--hsms")
     plan = region.run(*dry_run, "29")
-    assert (plan.code, "0 of 6 HSMs" in plan.out, "maximum of 28" in plan.out) == (0, True, True)
+    assert plan.code == 0
+    assert "0 of 6 HSMs" in plan.out
+    assert "maximum of 28" in plan.out
     region.grounds = replace(region.grounds, documented=False)
     assert region.run(*dry_run, "6").code == 0
     assert region.run(*dry_run, "7").code == 5
@@ -203,7 +210,8 @@ def test_the_hsm_quota_refuses_and_its_documented_default_warns(region: Region) 
 def test_no_cluster_is_initialized_that_its_host_cannot_reach(region: Region, answer: ProbeAnswer) -> None:
     region.port_answer = answer
     ran = region.run(*UP)
-    assert ("port 2223" in ran.err, OPEN in ran.err) == (True, False)
+    assert "port 2223" in ran.err
+    assert OPEN not in ran.err
     assert region.states() == [ClusterState.UNINITIALIZED]
     assert region.run(*UP, *WAIVED).code == 0
     region.check_complete()
@@ -212,7 +220,8 @@ def test_no_cluster_is_initialized_that_its_host_cannot_reach(region: Region, an
 def test_a_port_that_cannot_be_tested_only_warns(region: Region) -> None:
     region.port_answer = ProbeAnswer.FAILED
     ran = region.run(*UP)
-    assert (ran.code, "could not be tested" in ran.err) == (0, True)
+    assert ran.code == 0
+    assert "could not be tested" in ran.err
 
 
 def test_a_blocked_path_is_waived_also_by_a_reason_that_is_given_with_the_confirmation(region: Region) -> None:
@@ -299,7 +308,8 @@ def test_whatever_leaves_a_cluster_open_says_so_first(region: Region) -> None:
     assert OPEN in region.run("operation", "abandon", operation_id, "--reason", "a test").out.splitlines()[0]
     region.plane.hsms.down.clear()
     finished = region.run(*UP)
-    assert (finished.code, OPEN in finished.out) == (0, False)
+    assert finished.code == 0
+    assert OPEN not in finished.out
 
 
 def test_ctrl_c_and_the_commands_that_only_look_name_an_open_cluster_first(region: Region) -> None:
@@ -320,7 +330,8 @@ def test_ctrl_c_and_the_commands_that_only_look_name_an_open_cluster_first(regio
     for state, code in (("initialized", 0), ("active", 3)):
         waited = region.run("cluster", "wait", "--for", state, "--timeout", "1s")
         last_words = waited.err[waited.err.index("hsmctl: ") :].splitlines()
-        assert (waited.code, OPEN in last_words[0]) == (code, True)
+        assert waited.code == code
+        assert OPEN in last_words[0]
 
 
 def test_a_resumed_operation_does_not_create_a_second_cluster_of_its_name(region: Region) -> None:
@@ -416,4 +427,6 @@ def test_a_missing_intermediate_is_named() -> None:
 def test_steps_are_printed_once_and_finishing_a_cluster_is_no_drift(region: Region) -> None:
     region.by_hand()
     ran = region.run(*UP, context=replace(CONTEXT, managed_by="terraform"))
-    assert (ran.code, ran.err.count("test the login of admin2"), "drift" in ran.err) == (0, 1, False)
+    assert ran.code == 0
+    assert ran.err.count("test the login of admin2") == 1
+    assert "drift" not in ran.err

@@ -74,7 +74,8 @@ def test_a_chain_that_clients_refuse_is_refused(issuers, words) -> None:
 def test_the_issuer_at_which_a_chain_ends_is_named(issuers, level, named) -> None:
     key = given(*issuers)
     found = chain_finding(WEB, key, key.certificate, NOW)
-    assert (found.level, named in found.says) == (level, True)
+    assert found.level == level
+    assert named in found.says
 
 
 CROSS_SIGNED = Holder("Root", Holder("Older root"), key=ROOT.key)

@@ -135,7 +135,8 @@ def test_a_plan_says_what_stops_when_a_key_loses_a_use(world: TokenWorld) -> Non
 def test_show_takes_a_pair_whose_halves_share_a_label_as_one_key(world: TokenWorld) -> None:
     world.ok("key", "generate", "ec", "--label", "shown")
     shown = world.ok("key", "show", "shown", "-o", "json").document["data"]
-    assert (shown["key"]["object_class"], shown["other_half"].endswith("type=public")) == ("private-key", True)
+    assert shown["key"]["object_class"] == "private-key"
+    assert shown["other_half"].endswith("type=public")
     world.real["alpha"].generate(KeySpec(kind=KeyKind.AES, size="256", label=b"shown", key_id=b"other"))
     world.key("show shown --on alpha", ExitCode.CONFLICT, "3 objects match")
 
@@ -156,7 +157,8 @@ def test_a_rotated_key_keeps_type_size_and_uses(world: TokenWorld) -> None:
     assert "sign" in attributes(world, "pkcs11:object=ec-next;type=private")
     assert attributes(world, "pkcs11:object=ec;type=private") == before
     again = world.run("key", "rotate", "ec", "--label", "ec-next", "--on", "alpha")
-    assert (again.code, "cannot use the label ec-next" in again.err) == (ExitCode.CONFLICT, True)
+    assert again.code == ExitCode.CONFLICT
+    assert "cannot use the label ec-next" in again.err
 
 
 def test_rotation_disables_the_old_key_last(world: TokenWorld) -> None:

@@ -74,4 +74,6 @@ def test_keys_are_wrapped_with_the_vendors_mechanisms(world):
     world.key("generate aes --label kek --for kek")
     assert [len(world.made(f"wrap data --by kek --algorithm {each}")) for each in ("aes-kw", "aes-kwp")] == [40, 40]
     tried = {each.mechanism: each.ended for each in world.real["alpha"].objects.probe()}
-    assert (tried["CLOUDHSM_EDDSA"], tried["AES_GCM"], "AES_KEY_WRAP" in tried) == ("ok", "ok", False)
+    assert tried["CLOUDHSM_EDDSA"] == "ok"
+    assert tried["AES_GCM"] == "ok"
+    assert "AES_KEY_WRAP" not in tried

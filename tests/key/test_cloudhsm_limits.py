@@ -41,14 +41,17 @@ def test_a_fips_cluster_is_not_asked_for_what_it_cannot_do(line, why, tmp_path, 
     monkeypatch.chdir(tmp_path)
     world = World()
     ran = hsmctl(world, "key", *line.split())
-    assert (ran.code, why in ran.err, world.journal.written) == (ExitCode.USAGE, True, []), ran.err
+    assert ran.code == ExitCode.USAGE, ran.err
+    assert why in ran.err, ran.err
+    assert world.journal.written == [], ran.err
 
 
 @pytest.mark.parametrize("line", ["set k sign=false", "disable k", "enable k"])
 def test_attributes_are_not_changed_through_the_library(line):
     token = TokenEntry(name="prod", module="/opt/cloudhsm/lib/libcloudhsm_pkcs11.so")
     ran = hsmctl(World(), "key", *line.split(), context=Context(name="prod", tokens=(token,)))
-    assert (ran.code, "this requires cloudhsm-cli" in ran.err) == (ExitCode.USAGE, True), ran.err
+    assert ran.code == ExitCode.USAGE, ran.err
+    assert "this requires cloudhsm-cli" in ran.err, ran.err
 
 
 def test_the_library_decides_if_the_mode_is_not_known():
@@ -73,7 +76,9 @@ def test_a_token_that_stands_in_for_a_cluster_has_none_of_the_limits():
 )
 def test_a_copy_that_cloudhsm_cannot_hold_is_refused_in_the_plan(key, why):
     (refused,) = check_cloudhsm_takes([key], CloudHsmToken(LIBRARY))
-    assert (refused.holds, why in refused.why, [*check_cloudhsm_takes([key], None)]) == (False, True, [])
+    assert refused.holds is False
+    assert why in refused.why
+    assert [*check_cloudhsm_takes([key], None)] == []
 
 
 def test_a_copy_loses_the_uses_that_its_type_cannot_have():

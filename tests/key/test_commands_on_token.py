@@ -292,7 +292,8 @@ def test_x25519_works_only_with_x25519_keys(world: TokenWorld) -> None:
 
     assert (world.folder / "x-shared").read_bytes() == (world.folder / "x-their").read_bytes()
     assert (jwk["kty"], jwk["crv"], len(jwk["x"])) == ("OKP", "X25519", 43)
-    assert (other.code, "agree is on P-256" in other.err) == (ExitCode.USAGE, True)
+    assert other.code == ExitCode.USAGE
+    assert "agree is on P-256" in other.err
     assert signed.code == ExitCode.USAGE
 
 

@@ -106,7 +106,9 @@ def test_a_step_of_an_earlier_version_is_tied_to_the_serial_numbers_of_its_plan(
 
 def test_a_token_without_wrapping_mechanisms_takes_no_secret_but_a_public_key() -> None:
     (refusal,) = check_mechanisms([KEY], FROM, facts("1"), "unwrap")
-    assert (refusal.holds, "RFC 5649" in refusal.why, "RSA-OAEP" in refusal.why) == (False, True, True)
+    assert refusal.holds is False
+    assert "RFC 5649" in refusal.why
+    assert "RSA-OAEP" in refusal.why
     public = Key(identity=Identity(ObjectClass.PUBLIC, b"\x01", b"public"), key_type="EC")
     assert list(check_mechanisms([public], FROM, facts("1"), "unwrap")) == []
     assert [check.holds for check in check_token_takes([KEY, public], FROM, facts("1"))] == [False]

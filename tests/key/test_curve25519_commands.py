@@ -80,4 +80,5 @@ def test_public_keys_are_imported_and_exported(world: TokenWorld, kind: str) -> 
 def test_raw_keys_of_the_wrong_length_are_refused(world: TokenWorld) -> None:
     (world.folder / "short").write_bytes(bytes(31))
     ran = world.run("key", "import", "short", "--kind", "x25519", "--label", "short", "--on", "alpha")
-    assert (ran.code, "31 bytes" in ran.err) == (ExitCode.USAGE, True)
+    assert ran.code == ExitCode.USAGE
+    assert "31 bytes" in ran.err

@@ -29,7 +29,8 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TokenWorld]:
 def test_a_certificate_is_stored_only_for_its_own_key(world: TokenWorld) -> None:
     for key, file in (("web", "other.crt"), ("web", "code.crt"), ("code", "web.crt")):
         ran = world.run("key", "cert", "import", file, "--label", "c", "--key", key, "--on", "alpha")
-        assert (ran.code, "its public key does not match" in ran.err) == (ExitCode.CONFLICT, True)
+        assert ran.code == ExitCode.CONFLICT
+        assert "its public key does not match" in ran.err
     for key in ("web", "code"):
         world.ok("key", "cert", "import", f"{key}.crt", "--label", key, "--key", key)
 
@@ -40,7 +41,8 @@ def test_key_import_takes_a_certificate(world: TokenWorld) -> None:
 
 def test_asn1_is_only_for_ecdsa_and_recognized_in_signatures(world: TokenWorld) -> None:
     refused = world.run("key", "sign", "code", "message", "--der", "--out", "code.sig", "--on", "alpha")
-    assert (refused.code, "only for ECDSA" in refused.err) == (ExitCode.USAGE, True)
+    assert refused.code == ExitCode.USAGE
+    assert "only for ECDSA" in refused.err
     assert not Path("code.sig").exists()
     world.ok("key", "sign", "web", "message", "--der", "--out", "web.der")
     world.ok("key", "verify", "web", "message", "--signature", "web.der")
@@ -74,7 +76,8 @@ def test_an_imported_ec_key_does_not_take_the_id_of_another_public_key(world: To
         tool(world.folder, "openssl", "ec", "-in", f"{name}.pem", "-pubout", "-out", f"{name}.pub")
     world.ok("key", "import", "first.pub", "--label", "half", "--id", "88")
     refused = world.run("key", "import", "second.pem", "--label", "half", "--id", "88", "--on", "alpha")
-    assert (refused.code, "belongs to another private key" in refused.err) == (ExitCode.CONFLICT, True)
+    assert refused.code == ExitCode.CONFLICT
+    assert "belongs to another private key" in refused.err
     world.ok("key", "import", "first.pem", "--label", "half", "--id", "88")
     listed = world.ok("key", "find", "half", "-o", "json").document["data"]["keys"]
     assert sorted(key["object_class"] for key in listed) == ["private-key", "public-key"]

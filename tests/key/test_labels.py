@@ -135,7 +135,8 @@ def test_a_list_is_silent_about_other_problems(cluster, finding):
 def test_keys_are_listed_while_the_problems_cannot_be_read(cluster):
     cluster.history.error = Unreachable("history.sqlite", "database is locked")
     ran = cluster.key("list")
-    assert (ran.code, "kek" in ran.out) == (ExitCode.OK, True)
+    assert ran.code == ExitCode.OK
+    assert "kek" in ran.out
     assert "the results of sync checks are unknown" in ran.err
 
 

@@ -72,7 +72,8 @@ def test_an_unjudged_rule_has_a_reason_and_is_not_ok() -> None:
     assert [(each["rule"], each["keys"]) for each in told["unjudged"]] == [("KY-09", 5)]
     assert {each["rule"]: each["outcome"] for each in told["rules"]}["KY-09"] == "unjudged"
     line = hsmctl(world, "key", "lint", "-o", "nagios")
-    assert (line.code, line.out.startswith("LAB KEY UNKNOWN - No findings")) == (3, True)
+    assert line.code == 3
+    assert line.out.startswith("LAB KEY UNKNOWN - No findings")
     assert "unjudged=5" in line.out
 
 
@@ -80,7 +81,8 @@ def test_without_readable_records_all_ages_are_unjudged() -> None:
     world = judged()
     world.history.error = Unreachable("history.sqlite", "database is locked", "try again")
     ran = hsmctl(world, "key", "lint", "--rule", "KY-07")
-    assert (ran.code, "history.sqlite: database is locked" in " ".join(ran.out.split())) == (ExitCode.PARTIAL, True)
+    assert ran.code == ExitCode.PARTIAL
+    assert "history.sqlite: database is locked" in " ".join(ran.out.split())
 
 
 def test_old_and_widely_shared_keys_are_found_with_a_command() -> None:

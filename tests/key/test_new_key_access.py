@@ -65,7 +65,8 @@ def run(world, line):
 def test_access_that_a_key_cannot_get_is_refused_before_it_exists(options, code, why):
     world = cluster()
     exit_code, text = run(world, f"key generate AES --label new {options}")
-    assert (exit_code, why in text) == (code, True), text
+    assert exit_code == code, text
+    assert why in text, text
     assert run(world, "key find new")[0] == ExitCode.NO
 
 
@@ -81,7 +82,8 @@ def test_the_limit_of_seven_counts_the_users_that_a_key_has():
     assert run(world, "key share signer --with team0 --dry-run")[0] == 0
     assert run(world, "key unshare signer --with team7 --dry-run")[0] == 0
     code, text = run(world, "key share signer --with team7 --dry-run")
-    assert (code, "at most 7 users" in text) == (ExitCode.CONFLICT, True)
+    assert code == ExitCode.CONFLICT
+    assert "at most 7 users" in text
 
 
 def test_one_quorum_value_sets_both():
@@ -121,10 +123,12 @@ def test_an_oaep_label_is_not_dropped():
 def test_a_rotation_keeps_the_quorum_and_changes_need_a_bundle(tmp_path):
     world = cluster(shared={"bob": "full"}, use_quorum=2, manage_quorum=2)
     code, text = run(world, "key rotate signer --label next --dry-run")
-    assert (code, "its quorum (use 2, manage 2)" in text) == (0, True)
+    assert code == 0
+    assert "its quorum (use 2, manage 2)" in text
     for line in ("key disable signer", "key rotate signer --rename-old old"):
         code, text = run(world, f"{line} --dry-run")
-        assert (code, "add --bundle FILE" in text) == (ExitCode.CONFLICT, True)
+        assert code == ExitCode.CONFLICT
+        assert "add --bundle FILE" in text
         assert run(world, f"{line} --dry-run --bundle {tmp_path}/approve.json")[0] == 0
 
 

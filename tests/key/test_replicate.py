@@ -80,13 +80,17 @@ def test_nothing_is_sent_if_the_clusters_do_not_allow_it(clones: Clones, says: s
     else:
         clones.clone.values["user"] = 2
     ran = clones.copy()
-    assert (ran.code, says in ran.err, clones.sent) == (ExitCode.CONFLICT, True, []), ran.err
+    assert ran.code == ExitCode.CONFLICT, ran.err
+    assert says in ran.err, ran.err
+    assert clones.sent == [], ran.err
 
 
 def test_a_host_that_serves_only_the_clone_is_not_advised_to_leave_it(clones: Clones) -> None:
     clones.open = lambda host, cluster_id, _="": nullcontext(MemoryConsole(clones.clone, cluster_id, host))
     ran = clones.copy()
-    assert (ran.code, "configured for both" in ran.err, "client configure" in ran.err) == (3, True, False), ran.err
+    assert ran.code == 3, ran.err
+    assert "configured for both" in ran.err, ran.err
+    assert "client configure" not in ran.err, ran.err
 
 
 def test_a_cluster_is_not_replicated_to_itself(clones: Clones) -> None:

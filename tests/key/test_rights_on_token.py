@@ -145,7 +145,8 @@ def test_an_operation_resumes_only_on_its_token_and_takes_extra_rights_away(worl
         replace(beta, environment={"SOFTHSM2_CONF": "/clone.conf"}),
     ):
         ran = world.run(*resume, context=replace(world.context, tokens=(alpha, changed)))
-        assert (ran.code, "beta" in ran.err) == (ExitCode.CONFLICT, True), ran.err
+        assert ran.code == ExitCode.CONFLICT, ran.err
+        assert "beta" in ran.err, ran.err
     world.real.replace("beta", world.real["alpha"])
     assert "beta now refers to a different cluster or token" in world.run(*resume).err
     world.real.replace("beta", real)
@@ -157,7 +158,8 @@ def test_a_resumed_rotation_deletes_no_key_that_can_be_in_use(world):
     (_, resume), before = interrupted(world, ROTATE), {*world.real["beta"].inventory().keys}
     world.real.replace("beta", widening(world.real["beta"], fixed=True))
     ran = world.run(*resume)
-    assert (ran.code, "still exists" in ran.err) == (ExitCode.CONFLICT, True)
+    assert ran.code == ExitCode.CONFLICT
+    assert "still exists" in ran.err
     assert {*world.real["beta"].inventory().keys} == before
 
 

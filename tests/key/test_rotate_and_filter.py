@@ -92,7 +92,8 @@ def test_the_owner_keeps_access_if_another_user_rotates():
 )
 def test_a_rotation_that_cannot_carry_everything_over_is_refused(changes, why):
     planned = rotation(cluster(**changes))
-    assert (planned.code, why in " ".join(planned.out.split())) == (ExitCode.CONFLICT, True)
+    assert planned.code == ExitCode.CONFLICT
+    assert why in " ".join(planned.out.split())
 
 
 def test_a_rotation_is_refused_if_the_client_host_fails_or_misses_an_hsm():
@@ -121,7 +122,8 @@ def test_the_filter_of_a_change_matches_an_id_only_if_it_says_so(terms, labels):
 
 def test_a_key_that_is_left_out_by_its_bare_id_is_not_deleted():
     planned = hsmctl(cluster(), "key", "delete", "--filter", "secret !0a01", "--now", "test", "--dry-run")
-    assert (planned.code, "!id:0a01" in planned.err) == (ExitCode.USAGE, True)
+    assert planned.code == ExitCode.USAGE
+    assert "!id:0a01" in planned.err
 
 
 @pytest.mark.extended

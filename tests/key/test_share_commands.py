@@ -140,7 +140,8 @@ def test_without_a_client_host_the_owner_is_unknown_and_a_reference_is_refused()
     world = cluster()
     world.consoles.cluster.down["app1"] = Unreachable("app1", "timed out", "")
     shown = hsmctl(world, "key", "show", LABEL)
-    assert (shown.code, "unknown: app1: timed out" in shown.out) == (0, True)
+    assert shown.code == 0
+    assert "unknown: app1: timed out" in shown.out
     assert "only cloudhsm-cli knows key-references" in hsmctl(world, "key", "show", REFERENCE).err
 
 

@@ -141,10 +141,12 @@ def test_a_fault_is_found_wherever_it_can_be_seen(set_up, fault, code, without_a
     organization = set_up()
     fault(organization.document)
     verdict, findings = explained(organization, EVERYWHERE)
-    assert (verdict, code in codes(findings)) == ("blocked", True)
+    assert verdict == "blocked"
+    assert code in codes(findings)
     assert not codes(findings) & {"CROSS_ACCOUNT_OPAQUE", "PERMISSION_GAP"}
     verdict, findings = explained(organization, {})
-    assert (verdict, code in codes(findings)) == (without_access, without_access == "blocked")
+    assert verdict == without_access
+    assert (code in codes(findings)) == (without_access == "blocked")
     assert "PERMISSION_GAP" not in codes(findings)
 
 
@@ -254,7 +256,8 @@ def test_a_participant_cannot_call_the_unshared_subnets_closed():
 
 def test_exposure_does_not_place_a_range_behind_a_hidden_gateway_outside_aws():
     printed = run(set_ups.shared_gateway(), {}, "net", "exposure").out
-    assert ("not visible" in printed, "outside AWS" in printed) == (True, False)
+    assert "not visible" in printed
+    assert "outside AWS" not in printed
 
 
 def test_a_saved_snapshot_knows_which_accounts_were_read(tmp_path):

@@ -105,7 +105,8 @@ def test_collect_takes_an_output_format(tmp_path: Path) -> None:
 @pytest.mark.parametrize("options", [(), ("--exposure",)])
 def test_a_snapshot_needs_a_client(options: tuple[str, ...], tmp_path: Path) -> None:
     ran = net(world_of(scenario("same-vpc")), tmp_path, "collect", *options, "--out", str(tmp_path / "net.json"))
-    assert (ran.code, "no client to check" in ran.err) == (ExitCode.USAGE, True)
+    assert ran.code == ExitCode.USAGE
+    assert "no client to check" in ran.err
     assert not (tmp_path / "net.json").exists()
 
 

@@ -186,7 +186,8 @@ def test_an_hsm_without_an_interface_is_no_network_fault(state: HsmState, tmp_pa
     assert ran.code == ExitCode.OK
     assert f"not checked: hsm-new is {state.upper()}" in ran.err
     reached = net(world, tmp_path, "explain", "--hsm", "hsm-new", clients=clients)
-    assert (reached.code, "HSM_NOT_ACTIVE" in reached.out) == (ExitCode.NO, True)
+    assert reached.code == ExitCode.NO
+    assert "HSM_NOT_ACTIVE" in reached.out
 
 
 WORKING = ("same-vpc", "peering", "transit", "vpn", "transit-vpn", "direct-connect")

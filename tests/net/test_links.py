@@ -160,7 +160,8 @@ def test_no_links_is_said_only_if_the_path_is_known():
     assert (ran.code, ran.out) == (ExitCode.OK, "✓ no client depends on a peering, a VPN or Direct Connect\n")
     assert listed(alone(scenario("same-vpc"), "eni-nobody")) == ("unknown", {})
     ran = run(set_ups.shared_gateway_to_site(), "net", "links")
-    assert (ran.code, f"config set accounts.{NETWORK}.role" in ran.out) == (ExitCode.UNKNOWN, True)
+    assert ran.code == ExitCode.UNKNOWN
+    assert f"config set accounts.{NETWORK}.role" in ran.out
 
 
 def day(*down_ages):
@@ -188,7 +189,9 @@ def test_the_states_are_shown_without_cloudwatch():
     world = organization.world()
     world.link_metrics.error = Denied("cloudwatch:GetMetricData denied")
     ran = run(organization, "net", "links", world=world)
-    assert (ran.code, "3 links up" in ran.out, "cloudwatch:GetMetricData" in ran.err) == (ExitCode.OK, True, True)
+    assert ran.code == ExitCode.OK
+    assert "3 links up" in ran.out
+    assert "cloudwatch:GetMetricData" in ran.err
 
 
 def test_a_history_does_not_call_hours_without_samples_up():

@@ -82,7 +82,8 @@ def test_a_report_of_an_unknown_signer_is_not_checked_until_the_key_is_given(her
     verify = ("posture", "verify", str(tmp_path / "report.html"))
     recipient = World()
     ran = hsmctl(recipient, *verify, folder=tmp_path)
-    assert (ran.code, "✓" in ran.out) == (ExitCode.PARTIAL, False)
+    assert ran.code == ExitCode.PARTIAL
+    assert "✓" not in ran.out
     assert hsmctl(recipient, *verify, "-o", "nagios", folder=tmp_path).out.count("UNKNOWN") == 1
     assert hsmctl(recipient, *verify, "--key", str(tmp_path / "report.html.pem"), folder=tmp_path).code == ExitCode.OK
 

@@ -560,7 +560,8 @@ def test_a_deleted_copy_is_no_copy():
 def test_a_crypto_user_is_not_advised_for_a_silent_client_host():
     silent = report(users=None, values=None, enforcement="", failures={EvidenceLevel.HOST: "app1 is down"})
     result = repr(results({"policies": Ok(silent), "client_hosts": ("app1",)})["CR-05"])
-    assert ("help troubleshooting" in result, "add a crypto user" in result) == (True, False)
+    assert "help troubleshooting" in result
+    assert "add a crypto user" not in result
 
 
 @pytest.mark.parametrize(("hosts", "step"), [((), "add a client host"), (("app1",), "client check")])

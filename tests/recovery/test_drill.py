@@ -165,7 +165,8 @@ def test_keys_of_other_users_are_counted(tmp_path, counts, code, says):
     world.estate.keys = {**dict.fromkeys(HSMS, (9,)), "hsm-new00000000": counts}
     world.sign()
     ran = world.drill()
-    assert (ran.code, says in ran.out) == (code, True)
+    assert ran.code == code
+    assert says in ran.out
 
 
 def test_a_backup_without_an_hsm_fails(world):
@@ -179,7 +180,9 @@ def test_a_backup_without_an_hsm_fails(world):
 def test_a_cluster_that_was_not_read_is_unknown_and_deleted(world, trouble, says):
     setattr(world, trouble, True)
     ran = world.drill()
-    assert (ran.code, says in ran.out, world.left()) == (3, True, set())
+    assert ran.code == 3
+    assert says in ran.out
+    assert world.left() == set()
 
 
 def test_a_password_that_the_backup_refuses_is_tried_once(world):

@@ -197,4 +197,6 @@ def test_the_own_region_cannot_take_over(world):
 def test_the_loss_of_the_region_says_what_the_other_one_has(world):
     world.aws.west.backup_list = (COPY,)
     ran = world.run("cluster", "what-if", "--region", REGION)
-    assert (ran.code, f"backup-copy in {WEST}" in ran.out, "none left" in ran.out) == (1, True, True)
+    assert ran.code == 1
+    assert f"backup-copy in {WEST}" in ran.out
+    assert "none left" in ran.out

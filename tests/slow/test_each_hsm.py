@@ -143,4 +143,5 @@ socket.create_connection(("{other}", 2223), 20)"""
 
         threading.Thread(target=greet, daemon=True).start()
         ended = shell(f"setpriv --reuid=nobody --regid=nogroup --clear-groups {shlex.join(words)}", [1])
-    assert ("hello" in ended.stdout, "Network is unreachable" in ended.stderr) == (True, True), ended
+    assert "hello" in ended.stdout, ended
+    assert "Network is unreachable" in ended.stderr, ended

@@ -32,7 +32,10 @@ def test_a_write_succeeds_only_on_the_version_that_it_names(s3, real):
     late = [("locks/a", None), ("locks/a", first), ("locks/b", first)]
     assert [bucket.put(key, b"3", version) for key, version in late] == [None, None, None]
     found = bucket.get("locks/a")
-    assert (found.body, found.version, abs(found.age) < LIFE, bucket.get("locks/b")) == (b"2", second, True, None)
+    assert found.body == b"2"
+    assert found.version == second
+    assert abs(found.age) < LIFE
+    assert bucket.get("locks/b") is None
     assert (bucket.versions("locks/"), bucket.versions("locks/", "locks/a")) == ({"locks/a": second}, {})
 
 

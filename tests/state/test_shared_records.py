@@ -22,7 +22,8 @@ def write(machine, names):
 def test_a_hold_stops_removals_on_every_machine(run):
     run("a", *HOLD, "sole copy")
     refused = run("b", "hsm", "remove", HSMS[0], "--confirm", CLUSTER[-6:])
-    assert (refused.code, "sole copy" in refused.err) == (ExitCode.CONFLICT, True)
+    assert refused.code == ExitCode.CONFLICT
+    assert "sole copy" in refused.err
     run("b", "sync", "hold", "release", CLUSTER, "--reason", "copied")
     assert run("a", "sync", "hold", "list", "-o", "name").out == ""
 
@@ -31,7 +32,8 @@ def test_without_the_bucket_reading_goes_on_and_a_hold_is_unknown(team, machine,
     run("a", *HOLD, "sole copy")
     team.bucket.down = True
     listed = run("a", "sync", "hold", "list")
-    assert ("sole copy" in listed.out, listed.err.count("may be out of date")) == (True, 1)
+    assert "sole copy" in listed.out
+    assert listed.err.count("may be out of date") == 1
     assert listed.code == ExitCode.PARTIAL
     assert [run("a", *line.split()).code for line in ("sync check", "sync history", "operation list")] == [0, 0, 0]
     assert run("a", "team", "status").code == ExitCode.UNKNOWN
@@ -59,7 +61,8 @@ def test_offline_a_hold_can_be_set_and_applies(team, run):
     run("a", "team", "offline", "--reason", "outage")
     assert run("a", *HOLD, "sole copy").code == 0
     planned = run("a", "hsm", "remove", HSMS[0], "--dry-run")
-    assert (planned.code, "sole copy" in planned.out) == (ExitCode.CONFLICT, True)
+    assert planned.code == ExitCode.CONFLICT
+    assert "sole copy" in planned.out
 
 
 def test_checks_are_seen_by_all_and_once(team, machine, run):
@@ -79,7 +82,8 @@ def test_own_holds_join_once_and_those_of_other_contexts_never(team, machine, ru
     run("a", "sync", "hold", "set", "cluster-elsewhere22", "--reason", "another customer", context=lab_context())
     run("a", "team", "status")
     released = machine("b").use(ClusterHolds).release(CLUSTER, "done")
-    assert ("migration" in released.reason, "sole copy" in released.reason) == (True, True)
+    assert "migration" in released.reason
+    assert "sole copy" in released.reason
     assert [hold.cluster_id for hold in machine("a").use(ClusterHolds).all()] == ["cluster-elsewhere22"]
     assert not [key for key, (body, *_) in team.bucket.objects.items() if b"elsewhere" in body]
 

@@ -225,7 +225,9 @@ def test_rules_about_keys_that_the_operator_has_left_out_are_not_checked(has_own
     assert world.run("config", "set", "count_only_users", "payments").code == ExitCode.OK
     assert world.rules("not-applicable") >= KEY_RULES
     for ran in (world.check("key lint"), world.check("posture check", "--rule", "KY-01")):
-        assert (ran.code, "✓" in ran.out, "not checked" in ran.out) == (ExitCode.OK, False, True), ran.out + ran.err
+        assert ran.code == ExitCode.OK, ran.out + ran.err
+        assert "✓" not in ran.out, ran.out + ran.err
+        assert "not checked" in ran.out, ran.out + ran.err
     report = world.folder / "report.html"
     assert "1 key not seen" in world.run("posture", "report", "--out", str(report)).out
     assert "1 key not seen" in report.read_text()

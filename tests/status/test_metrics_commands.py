@@ -23,7 +23,8 @@ def test_serve_listens_on_this_machine_and_prints_what_it_could_not_read() -> No
 def test_a_file_is_written_even_if_aws_does_not_answer(tmp_path: Path) -> None:
     place = tmp_path / "hsmctl.prom"
     ran = hsmctl(World(), "metrics", "write", str(place))
-    assert (ran.code, "for 1 cluster" in ran.out) == (ExitCode.OK, True)
+    assert ran.code == ExitCode.OK
+    assert "for 1 cluster" in ran.out
     assert "hsmctl_cluster_level{" in place.read_text()
     world = World()
 
@@ -32,7 +33,8 @@ def test_a_file_is_written_even_if_aws_does_not_answer(tmp_path: Path) -> None:
 
     world.plane.clusters = refuse  # type: ignore[method-assign, assignment]
     ran = hsmctl(world, "metrics", "write", str(place))
-    assert (ran.code, "1 region not read" in ran.out) == (ExitCode.UNKNOWN, True)
+    assert ran.code == ExitCode.UNKNOWN
+    assert "1 region not read" in ran.out
     assert "hsmctl_place_read{" in place.read_text()
     assert "hsmctl_cluster_level" not in place.read_text()
 

@@ -93,7 +93,8 @@ def test_probes_are_answered_from_memory_until_a_reading_fails_or_nobody_asks():
         world.clock.sleep(61)
         values(served, cluster=OTHER)  # is read together with what is due
         failed = values(served, cluster=CLUSTER)
-        assert (failed["hsmctl_probe_success"], "hsmctl_cluster_level" in failed) == (0, False)
+        assert failed["hsmctl_probe_success"] == 0
+        assert "hsmctl_cluster_level" not in failed
         world.clock.sleep(FORGET_SECONDS)
         values(served, cluster="cluster-yyyyyyyyyyy")
         assert served.regions[0].size() == 1
@@ -137,7 +138,8 @@ def test_a_new_exporter_takes_its_share_and_nothing_else_moves():
         return [each.targets[0] for each in region_targets("prod", "east", [*map(str, range(number))], exporters)]
 
     moved = [new for old, new in zip(assigned(900, "a", "b"), assigned(900, "c", "b", "a"), strict=True) if old != new]
-    assert (set(moved), 250 < len(moved) < 350) == ({"c"}, True)
+    assert set(moved) == {"c"}
+    assert 250 < len(moved) < 350
     assert len(set(assigned(25, "a", "b", "c"))) == 1
 
 

@@ -198,7 +198,8 @@ def test_differing_counts_of_a_new_hsm_are_not_called_unknown():
     )
     world.estate.keys = {HSMS[0]: [4.0] * 3, HSMS[1]: [5.0] * 3, HSMS[2]: [5.0] * 3}
     ran = hsmctl(world, "status", context=aws_context())
-    assert (ran.code, f"4 on {HSMS[0]}" in ran.out) == (ExitCode.OK, True), ran.out
+    assert ran.code == ExitCode.OK, ran.out
+    assert f"4 on {HSMS[0]}" in ran.out, ran.out
 
 
 def test_a_new_hsm_without_both_counts_stands_once_below_other_problems():

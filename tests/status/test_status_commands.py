@@ -83,17 +83,17 @@ def test_status_shows_what_the_last_sync_check_found_and_says_what_it_did_not_as
     here = world()
     del here.consoles.cluster.users[HSMS[1]]["crypto_user"]
     ran = status(here)
-    assert (ran.code, "only counted keys and users" in ran.out) == (ExitCode.OK, True)
+    assert ran.code == ExitCode.OK
+    assert "only counted keys and users" in ran.out
     assert hsmctl(here, "sync", "check", "--via", "host").code == ExitCode.NO
     here.clock.sleep(7_200)
     ran = status(here)
-    assert (ran.code, "seen 2 h ago)" in ran.out.partition("User crypto_user is missing on at least one HSM")[2]) == (
-        1,
-        True,
-    )
+    assert ran.code == 1
+    assert "seen 2 h ago)" in ran.out.partition("User crypto_user is missing on at least one HSM")[2]
     assert "hsmctl_last_sync_check_time_seconds" in _metrics(here)
     ran = status(here, "--host")
-    assert (ran.code, "only counted keys (add --all)" in ran.out) == (ExitCode.NO, True)
+    assert ran.code == ExitCode.NO
+    assert "only counted keys (add --all)" in ran.out
 
 
 def _metrics(here: World) -> str:
@@ -145,7 +145,8 @@ def test_another_account_than_the_contexts_is_denied() -> None:
     here = world()
     here.aws.account = "999999999999"
     ran = status(here)
-    assert (ran.code, "the context is for 111122223333" in ran.out) == (ExitCode.DENIED, True)
+    assert ran.code == ExitCode.DENIED
+    assert "the context is for 111122223333" in ran.out
 
 
 def test_all_regions_means_those_with_cloudhsm() -> None:
@@ -162,5 +163,6 @@ def test_a_client_host_that_hangs_leaves_what_aws_counts() -> None:
     here.estate.keys = {"hsm-bbbbbbbbbbb": [4.0, 4.0]}
     ran = status(here, "--host", "--timeout", "1s")
     released.set()
-    assert (ran.code, "4 on hsm-bbbbbbbbbbb" in ran.out) == (ExitCode.NO, True)
+    assert ran.code == ExitCode.NO
+    assert "4 on hsm-bbbbbbbbbbb" in ran.out
     assert "the client host: timed out" in ran.out

@@ -239,7 +239,9 @@ def test_only_a_service_event_about_a_backup_without_owner_may_be_of_any_cluster
 
 def test_an_entry_names_its_user_once_and_its_keys():
     login = entry(user="ops")
-    assert (login.who, login.weight, "ops" in login.says) == ("ops", "session", False)
+    assert login.who == "ops"
+    assert login.weight == "session"
+    assert "ops" not in login.says
     assert entry("CN_NEW", user="bob", handles=(10,)).says == "CN_NEW bob (key 0xa)"
     assert entry("CN_NEW").says == "CN_NEW"
 

@@ -97,4 +97,5 @@ def test_csv_has_a_row_for_each_event_and_warns_of_an_unread_source() -> None:
     world = busy()
     world.audit.errors[""] = Denied("logs:DescribeLogStreams", "not authorized")
     ran = hsmctl(world, "timeline", "-o", "csv")
-    assert (ran.code, "audit log" in ran.err) == (ExitCode.PARTIAL, True)
+    assert ran.code == ExitCode.PARTIAL
+    assert "audit log" in ran.err

@@ -97,7 +97,8 @@ def test_it_is_named_while_aws_does_not_answer():
     world = started(World())
     world.plane.clusters = silent
     ran = hsmctl(world, "status")
-    assert (ran.code, RESUME in ran.out) == (3, True)
+    assert ran.code == 3
+    assert RESUME in ran.out
 
 
 @pytest.mark.parametrize("make", [started, lambda world: with_operation(world, CLUSTER)])

@@ -230,7 +230,8 @@ def test_wrong_certificates_are_refused_and_change_nothing(aws: EmulatedAws, hsm
     for expected, (certificate, anchor) in wrong.items():
         asked = {"ClusterId": cluster_id, "SignedCert": certificate, "TrustAnchor": anchor}
         code, why = refusal(hsms, "initialize_cluster", **asked)
-        assert (code, expected in why) == ("CloudHsmInvalidRequestException", True), why
+        assert code == "CloudHsmInvalidRequestException", why
+        assert expected in why, why
     assert cluster(hsms, cluster_id)["State"] == "UNINITIALIZED"
     hsms.initialize_cluster(ClusterId=cluster_id, SignedCert=signed, TrustAnchor=good.pem)
     code, why = refusal(hsms, "initialize_cluster", ClusterId=cluster_id, SignedCert=signed, TrustAnchor=good.pem)

@@ -252,4 +252,6 @@ def test_keys_of_unknown_types_are_listed() -> None:
         1, {name: Attribute(AttributeEncoding.ULONG, value.to_bytes(8)) for name, value in numbers.items()}
     )
     shown = attributes(stored, bytes(32))
-    assert (shown["key-type"], shown["class"], "check-value" in shown) == ("other", "public-key", False)
+    assert shown["key-type"] == "other"
+    assert shown["class"] == "public-key"
+    assert "check-value" not in shown

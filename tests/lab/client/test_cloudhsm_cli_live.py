@@ -157,7 +157,8 @@ def test_key_commands_apply_to_all_hsms(host: EmulatedHost) -> None:
     page = host.run("key", "list", env=OPS)
     rest = host.run("key", "list", "--starting-token", page["next_token"], env=OPS)
     assert (page["total_key_count"], page["returned_key_count"], page["next_token"]) == (12, 10, "10")
-    assert (rest["returned_key_count"], "next_token" in rest) == (2, False)
+    assert rest["returned_key_count"] == 2
+    assert "next_token" not in rest
 
     host.run("key", "share", "--filter", "attr.label=page-00", *BOB, env=OPS)
     bob = {**OPS, "CLOUDHSM_PIN": f"bob:{PASSWORD}"}

@@ -198,4 +198,5 @@ def test_passwords_are_only_in_the_labs_secrets_folder(lab: RealLab) -> None:
     planted = [lab.answers["password of admin"].encode(), FRESH.encode(), b"no such password"]
     files = [path for path in lab.live.folder.parent.rglob("*") if path.is_file() and path.parent.name != "secrets"]
     found = [path for path in files if any(secret in path.read_bytes() for secret in planted)]
-    assert (found, len(files) > 20) == ([], True)
+    assert found == []
+    assert len(files) > 20

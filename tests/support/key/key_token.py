@@ -127,7 +127,8 @@ class TokenWorld(World):
     def key(self, line: str, code: int = 0, says: str = "") -> Ran:
         """Run `hsmctl key` with this line, and expect an exit code and a part of the output."""
         ran = self.run("key", *shlex.split(line))
-        assert (ran.code, says in ran.out + ran.err) == (code, True), (line, ran.code, ran.out, ran.err)
+        assert ran.code == code, (line, ran.code, ran.out, ran.err)
+        assert says in ran.out + ran.err, (line, ran.code, ran.out, ran.err)
         return ran
 
     def made(self, line: str, data: bytes = b"") -> bytes:

@@ -141,10 +141,12 @@ def onprem(*, canary: bool) -> Context:
 
 def test_outside_the_lab_it_needs_permission_and_a_user_of_its_own(fly: Fly) -> None:
     refused = fly(World(), context=onprem(canary=False))
-    assert (refused.code, "config set canary true" in refused.err) == (ExitCode.DENIED, True)
+    assert refused.code == ExitCode.DENIED
+    assert "config set canary true" in refused.err
     world = World()
     other = fly(world, context=onprem(canary=True))
-    assert (other.code, "this user can see 5 other objects" in other.err) == (ExitCode.DENIED, True)
+    assert other.code == ExitCode.DENIED
+    assert "this user can see 5 other objects" in other.err
     assert kinds(world) == []
     alone = World(keys=())
     assert fly(alone, context=onprem(canary=True)).code == ExitCode.OK

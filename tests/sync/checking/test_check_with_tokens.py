@@ -60,7 +60,8 @@ def test_several_tokens_keep_their_comparison_and_gain_the_evidence() -> None:
 @pytest.mark.parametrize(("output", "code"), [("table", 1), ("nagios", 2), ("junit", 1), ("prometheus", 1)])
 def test_every_format_shows_the_evidence(output: str, code: int) -> None:
     ran = hsmctl(lacking_a_user(), "sync", "check", "-o", output, context=SEVERAL)
-    assert (ran.code, "admin" in ran.out) == (code, True)
+    assert ran.code == code
+    assert "admin" in ran.out
 
 
 def test_equal_tokens_do_not_pass_while_the_cluster_is_not_read() -> None:
@@ -84,7 +85,9 @@ def test_the_tokens_of_other_clusters_are_not_compared() -> None:
 def test_a_watch_reports_the_finding_once(context: Context) -> None:
     ran = hsmctl(lacking_a_user(), "sync", "watch", "--count", "2", context=context)
     findings = [line for line in ran.out.splitlines() if '"finding"' in line]
-    assert (ran.code, len(findings), "user admin" in findings[0]) == (ExitCode.NO, 1, True)
+    assert ran.code == ExitCode.NO
+    assert len(findings) == 1
+    assert "user admin" in findings[0]
 
 
 @pytest.mark.parametrize("context", [ONE_TOKEN, SEVERAL])
@@ -92,7 +95,8 @@ def test_the_status_has_the_problem_after_a_check(context: Context) -> None:
     world = lacking_a_user()
     check(world, context)
     ran = hsmctl(world, "status", context=context)
-    assert (ran.code, "admin" in ran.out) == (ExitCode.NO, True)
+    assert ran.code == ExitCode.NO
+    assert "admin" in ran.out
 
 
 @pytest.mark.parametrize("context", [ONE_TOKEN, SEVERAL])

@@ -97,7 +97,8 @@ def test_evidence_shows_what_differs_where_and_names_neither_keys_nor_people(tmp
         assert secret not in file.read_text()
 
     again = hsmctl(world, "sync", "evidence", "--out", str(file))
-    assert (again.code, "the file exists" in again.err) == (ExitCode.USAGE, True)
+    assert again.code == ExitCode.USAGE
+    assert "the file exists" in again.err
     named = tmp_path / "named.json"
     hsmctl(world, "sync", "evidence", "--out", str(named), "--with-names")
     assert json.loads(named.read_text())["keys"][0]["label"] == b"db-kek-003".hex()

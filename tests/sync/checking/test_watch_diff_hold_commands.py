@@ -138,7 +138,8 @@ def test_a_hold_is_set_listed_and_released_with_reasons_and_journaled(tmp_path: 
     assert "sole copy" in hsmctl(world, *hold, "list", folder=tmp_path).out
 
     again = hsmctl(world, *hold, "set", CLUSTER, "--reason", "other", folder=tmp_path)
-    assert (again.code, "sole copy" in again.err) == (ExitCode.CONFLICT, True)
+    assert again.code == ExitCode.CONFLICT
+    assert "sole copy" in again.err
     assert hsmctl(world, *hold, "release", CLUSTER, "--reason", " ", folder=tmp_path).code == ExitCode.USAGE
     assert hsmctl(world, *hold, "release", CLUSTER, folder=tmp_path).code == ExitCode.USAGE
     assert hsmctl(world, *hold, "release", CLUSTER, "--reason", "healed", folder=tmp_path).code == ExitCode.OK

@@ -94,14 +94,17 @@ def test_a_locked_user_is_not_logged_in_and_its_keys_are_not_seen() -> None:
         users["crypto_user"] = replace(users["crypto_user"], failures=5)
     ran = check(made)
     assert (ran.code, made.consoles.cluster.attempts) == (ExitCode.NO, [])
-    assert (ran.out.count("× "), "? " in ran.out, "Its keys were not checked" in ran.out) == (1, False, True)
+    assert ran.out.count("× ") == 1
+    assert "? " not in ran.out
+    assert "Its keys were not checked" in ran.out
 
 
 def test_a_client_host_that_is_gone_leaves_the_counts() -> None:
     made = world()
     made.consoles.cluster.down["app1"] = Unreachable("app1", "no answer")
     ran = check(made)
-    assert (ran.code, "Unknown. Keys, users and policies were not listed" in ran.out) == (ExitCode.UNKNOWN, True)
+    assert ran.code == ExitCode.UNKNOWN
+    assert "Unknown. Keys, users and policies were not listed" in ran.out
     made.estate.keys = {HSMS[0]: [5.0] * 30, HSMS[1]: [4.0] * 30, HSMS[2]: [5.0] * 30}
     assert check(made).code == ExitCode.NO
     assert check(made, "--via", "control").code == ExitCode.NO
@@ -113,7 +116,8 @@ def test_a_client_host_that_hangs_leaves_the_counts_too() -> None:
     made.estate.keys = {HSMS[0]: [5.0] * 30, HSMS[1]: [4.0] * 30, HSMS[2]: [5.0] * 30}
     ran = check(made, "--timeout", "1s")
     released.set()
-    assert (ran.code, HSMS[1] in ran.out) == (ExitCode.NO, True)
+    assert ran.code == ExitCode.NO
+    assert HSMS[1] in ran.out
     assert "timed out" in ran.out
 
 
@@ -123,7 +127,8 @@ def test_a_cloudwatch_that_hangs_leaves_what_the_client_host_reports() -> None:
     del made.consoles.cluster.users[HSMS[1]]["crypto_user"]
     ran = check(made, "--via", "host", "--timeout", "1s")
     released.set()
-    assert (ran.code, "User crypto_user" in " ".join(ran.out.split())) == (ExitCode.NO, True)
+    assert ran.code == ExitCode.NO
+    assert "User crypto_user" in " ".join(ran.out.split())
     assert "CloudWatch: timed out" in ran.out
 
 
@@ -142,9 +147,11 @@ def test_a_degraded_hsm_that_is_connected_is_no_finding() -> None:
     hsms = (*cluster.hsms[:2], replace(cluster.hsms[2], state=HsmState.DEGRADED))
     made.plane.held[cluster.cluster_id] = replace(cluster, hsms=hsms)
     ran = check(made)
-    assert (ran.code, "3 of 2" in ran.out) == (ExitCode.OK, False)
+    assert ran.code == ExitCode.OK
+    assert "3 of 2" not in ran.out
     listed = hsmctl(made, "user", "list", context=PROD)
-    assert (listed.code, "connected to 3 HSMs, 2 of them ACTIVE" in listed.out) == (ExitCode.OK, True)
+    assert listed.code == ExitCode.OK
+    assert "connected to 3 HSMs, 2 of them ACTIVE" in listed.out
 
 
 @pytest.mark.parametrize(
@@ -183,7 +190,8 @@ def test_an_hsm_that_aws_calls_unhealthy_is_named_and_no_client_is_blamed() -> N
     made.estate.sick.add(HSMS[1])
     made.consoles.cluster.connected = {HSMS[0], HSMS[2]}
     ran = check(made)
-    assert (ran.code, "Unhealthy, so its keys were not checked" in ran.out) == (ExitCode.PARTIAL, True)
+    assert ran.code == ExitCode.PARTIAL
+    assert "Unhealthy, so its keys were not checked" in ran.out
     assert [row["name"] for row in check(made, "-o", "json").document["data"]["findings"]] == [HSMS[1]]
     assert "hsmctl client" not in ran.out
     assert f"next: hsmctl hsm replace {HSMS[1]} --repair" in ran.out
@@ -195,14 +203,16 @@ def test_a_frozen_hsm_is_named_although_it_keeps_the_client_host_waiting() -> No
     made.consoles = HangingConsoles(made.consoles.cluster, released)
     ran = check(made, "--timeout", "1s")
     released.set()
-    assert (ran.code, HSMS[1] in ran.out) == (ExitCode.UNKNOWN, True)
+    assert ran.code == ExitCode.UNKNOWN
+    assert HSMS[1] in ran.out
 
 
 def test_an_hsm_without_counts_is_never_counted_as_equal() -> None:
     made = world()
     made.estate.keys = {HSMS[1]: ()}
     ran = check(made, "--via", "control")
-    assert (ran.code, f"no recent count of keys for {HSMS[1]}" in ran.out) == (ExitCode.PARTIAL, True)
+    assert ran.code == ExitCode.PARTIAL
+    assert f"no recent count of keys for {HSMS[1]}" in ran.out
     assert check(made).code == ExitCode.OK, "the client host reports every key on all HSMs"
 
 
@@ -317,6 +327,7 @@ def test_the_counts_of_a_clusters_first_minutes_do_not_show_that_a_gap_lasts(con
     made = world()
     made.estate.keys = {HSMS[0]: [5.0] * minutes, HSMS[1]: [4.0] * minutes, HSMS[2]: [5.0] * minutes}
     ran = hsmctl(made, "sync", "check", "--via", "control", context=context)
-    assert (ran.code, "Check again in 15 minutes" in ran.out) == (code, code is ExitCode.PARTIAL), ran.out
+    assert ran.code == code, ran.out
+    assert ("Check again in 15 minutes" in ran.out) == (code is ExitCode.PARTIAL), ran.out
     made.estate.keys = {}
     assert hsmctl(made, "sync", "check", "--via", "control", context=context).code == ExitCode.OK

@@ -142,7 +142,9 @@ def test_a_loss_pages_within_half_an_hour_also_on_fresh_runners(world):
     world.lose()
     *early, last = world.checks(4, CRON)
     assert [(ran.code, GONE in ran.out) for ran in early] == [(0, True)] * 3
-    assert (last.code, LOST in last.out, GONE in last.out) == (1, True, False)
+    assert last.code == 1
+    assert LOST in last.out
+    assert GONE not in last.out
     assert LOST in world.type("status").out
     assert world.type(f"metrics write {world.folder}/hsmctl.prom --sync-every 5m --require-keys").code == 1
 
@@ -160,7 +162,8 @@ def test_the_exporter_follows_the_keys_of_a_cluster_that_is_meant_to_have_one_hs
     world.context = replace(world.context, password=password, cluster={CLUSTER: ClusterEntry(min_hsms=min_hsms)})
     world.lose()
     last = world.checks(4, f"metrics write {world.folder}/hsmctl.prom --sync-every 5m --require-keys")[-1]
-    assert (last.code, LOST in last.err) == (int(is_checked), is_checked)
+    assert last.code == int(is_checked)
+    assert (LOST in last.err) == is_checked
     assert "no sync check" not in last.err
 
 
@@ -258,7 +261,8 @@ def test_the_keys_of_a_user_who_is_gone_need_its_deletion(world, is_logged, code
     if is_logged:
         world.audit.add("CN_DELETE_USER", user="Billing")
     last = world.checks(4)[-1]
-    assert (last.code, "gone" in last.out) == (code, False)
+    assert last.code == code
+    assert "gone" not in last.out
 
 
 def test_only_its_owners_listing_can_miss_a_key(world):

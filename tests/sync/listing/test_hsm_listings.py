@@ -50,7 +50,8 @@ def listing(serials: str, key: ReportedKey | None) -> ReportedListing:
 )
 def test_keys_must_agree(whole: ReportedKey, first: ReportedKey, second: ReportedKey, why: str) -> None:
     found = find_contradiction(listing("ab", whole), [listing("a", first), listing("b", second)])
-    assert (why in found, bool(found)) == (True, bool(why))
+    assert why in found
+    assert bool(found) == bool(why)
 
 
 def test_serial_numbers_must_agree_and_may_repeat() -> None:
@@ -90,7 +91,9 @@ def test_keys_that_come_and_go_are_left_out(before, readings, after, remains, wh
     hsms = [listing("a", of_a), listing("b", of_b)]
     cluster, hsms = drop_changing_keys(listing("ab", before), listing("ab", after), hsms, {1: listing("b", of_b_again)})
     reason = find_contradiction(cluster, hsms)
-    assert (bool(cluster.keys), why in reason, bool(reason)) == (remains, True, bool(why))
+    assert bool(cluster.keys) == remains
+    assert why in reason
+    assert bool(reason) == bool(why)
 
 
 def test_an_hsm_with_a_key_that_the_cluster_did_not_list_is_read_again() -> None:

@@ -80,7 +80,9 @@ def test_equal_counts_do_not_hide_a_last_copy(world, stored, line):
     assert planned(world, stored, line).code == 0
     list_keys(world, "sole", "lacking")
     refused = planned(world, stored, f"{line} {UNEQUAL}")
-    assert (refused.code, "sole" in refused.out, "--allow-last-copy" in refused.out) == (ExitCode.CONFLICT, True, True)
+    assert refused.code == ExitCode.CONFLICT
+    assert "sole" in refused.out
+    assert "--allow-last-copy" in refused.out
     assert planned(world, stored, f"{line} {LAST_COPY}").code == 0
 
 
@@ -273,7 +275,8 @@ def test_a_history_that_cannot_be_read_is_not_an_empty_one(world):
 
     world.history.memory = fail
     refused = planned(world, world.context, f"hsm remove {SICK}")
-    assert (refused.code, "it is locked" in refused.out) == (ExitCode.CONFLICT, True)
+    assert refused.code == ExitCode.CONFLICT
+    assert "it is locked" in refused.out
 
 
 def test_no_password_is_asked_for(world, stored):
@@ -306,7 +309,8 @@ def test_the_refusal_to_replace_a_failed_hsm_says_why_and_prints_a_command_that_
     world.estate.sick = {SICK}
     refused = planned(world, stored, line)
     (fix,) = [text for text in refused.out.splitlines() if "next: " in text]
-    assert (refused.code, f"{SICK} has failed" in fix) == (ExitCode.CONFLICT, True)
+    assert refused.code == ExitCode.CONFLICT
+    assert f"{SICK} has failed" in fix
     words = shlex.split(fix.partition(": hsmctl ")[2])
     assert {"--no-update-clients", "--allow-outage", "--dry-run"} <= {*words}
     assert hsmctl(world, *words, context=stored).code == ExitCode.OK
@@ -321,7 +325,8 @@ def test_a_new_key_that_is_gone_while_an_hsm_is_down_is_not_left_to_another_chec
     world.consoles.cluster.keys = (kek,)
     world.consoles.cluster.connected.discard(SICK)
     refused = planned(world, stored, f"hsm remove {SICK} {UNEQUAL}")
-    assert (refused.code, "follow the steps" in refused.out) == (ExitCode.CONFLICT, False)
+    assert refused.code == ExitCode.CONFLICT
+    assert "follow the steps" not in refused.out
     assert "it was deleted since, or is only on an HSM that does not answer" in refused.out
     assert planned(world, stored, f"hsm remove {SICK} {UNEQUAL} {LAST_COPY}").code == ExitCode.OK
 
@@ -548,7 +553,8 @@ def test_late_counts_do_not_show_that_a_user_of_the_removed_hsm_is_still_on_anot
     add_bob(world, [A])
     world.estate.free_users |= {A: (1019.0, 1019.0), B: (1019.0, 1019.0), C: (1020.0, 1020.0)}
     refused = planned(world, world.context, f"hsm remove {A}")
-    assert (refused.code, "user repair bob" in refused.out) == (ExitCode.CONFLICT, True)
+    assert refused.code == ExitCode.CONFLICT
+    assert "user repair bob" in refused.out
 
 
 def has_an_unlisted_key(world):
@@ -605,7 +611,8 @@ def test_a_dry_run_says_that_newer_counts_are_still_to_be_checked(world, stored)
     assert "still to be checked" not in planned(world, stored, f"hsm remove {SICK} {WIDE}").out
     has_an_unlisted_key(world)
     ran = planned(world, stored, f"hsm remove {SICK} {WIDE}")
-    assert (ran.code, "still to be checked" in ran.out) == (0, True)
+    assert ran.code == 0
+    assert "still to be checked" in ran.out
     idle_lab = replace(stored, kind=ContextKind.LAB)
     assert "still to be checked" not in planned(world, idle_lab, f"hsm remove {SICK} {WIDE}").out
 

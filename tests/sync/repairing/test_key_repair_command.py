@@ -56,7 +56,8 @@ def test_sharing_is_mended_one_way_or_the_other(option: str, left: dict[str, str
 
 def test_what_is_mended_halfway_is_said(tmp_path: Path) -> None:
     ran = repair(world(), tmp_path, "kek", "--share", "app_cu")
-    assert (ran.code, "HSMs still disagree: wrap" in ran.err) == (ExitCode.PARTIAL, True)
+    assert ran.code == ExitCode.PARTIAL
+    assert "HSMs still disagree: wrap" in ran.err
 
 
 def test_a_key_that_differs_in_two_ways_is_repaired_by_two_commands(tmp_path: Path) -> None:
@@ -87,7 +88,9 @@ def test_nothing_else_is_touched(
 ) -> None:
     made = world(key)
     ran = repair(made, tmp_path, "kek", *words)
-    assert (ran.code, says in ran.err, made.consoles.cluster.keys) == (code, True, (key,))
+    assert ran.code == code
+    assert says in ran.err
+    assert made.consoles.cluster.keys == (key,)
     assert hsmctl(made, "sync", "hold", "list", folder=tmp_path).out == ""
 
 

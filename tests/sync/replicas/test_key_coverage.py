@@ -67,7 +67,8 @@ def test_the_answer_follows_the_coverage(
     report(world, coverage)
     world.consoles.cluster.connected = set(HSMS[:connected])
     ran = hsmctl(world, *COMMANDS[command], context=CONTEXT, folder=tmp_path)
-    assert (ran.code, says in ran.out) == (codes[command], True), ran.out + ran.err
+    assert ran.code == codes[command], ran.out + ran.err
+    assert says in ran.out, ran.out + ran.err
     assert world.consoles.cluster.attempts == ["crypto_user"]
 
 
@@ -101,7 +102,9 @@ def test_cloudhsm_cli_gets_no_password_that_the_token_has_refused(world: World, 
 def test_without_a_client_host_nothing_is_claimed(world: World, tmp_path: Path, command: str, code: int) -> None:
     world.consoles = NoHosts(world.consoles.cluster)
     ran = hsmctl(world, *COMMANDS[command], context=CONTEXT, folder=tmp_path)
-    assert (ran.code, "was not checked" in ran.out, "on every HSM" in ran.out) == (code, True, False)
+    assert ran.code == code
+    assert "was not checked" in ran.out
+    assert "on every HSM" not in ran.out
 
 
 def test_public_keys_of_other_users_do_not_stop_a_canary(world: World, tmp_path: Path) -> None:
@@ -122,7 +125,8 @@ def test_a_deep_diff_uses_a_key_of_cloudhsm_only_if_it_needs_no_quorum(
     tokens = (replace(LIBRARY, module="/opt/cloudhsm/lib.so"), TokenEntry(name="onprem", module="/usr/lib/p11.so"))
     context = replace(CONTEXT, tokens=tokens, deep_allow=("data",))
     ran = hsmctl(world, "sync", "diff", "prod", "onprem", "--deep", "--yes", context=context)
-    assert (("prod", b"data") in world.tokens.used, "1 key the same" in ran.out) == (used, used), ran.out + ran.err
+    assert (("prod", b"data") in world.tokens.used) == used, ran.out + ran.err
+    assert ("1 key the same" in ran.out) == used, ran.out + ran.err
 
 
 def test_the_old_key_is_not_disabled_without_evidence_for_the_new_one(world: World) -> None:
