@@ -79,6 +79,8 @@ def _reader(kind: Any, forms: tuple[StoredForm, ...]) -> _Reader:  # noqa: ANN40
         return _reader(kind.__value__, forms)
     if kind in (Any, object):
         return lambda value: value
+    if kind is float:
+        return _read_number
     if kind in _JSON_TYPES:
         return partial(_expect, kind)
     if kind in _ENCODED:
@@ -156,6 +158,12 @@ def _expect(kind: type, value: object) -> Any:  # noqa: ANN401 - JSON
     """Return the value itself, so that a text keeps the commands in it."""
     if not isinstance(value, kind):
         raise JsonMismatch(f"is not {_JSON_TYPES[kind]}")
+    return value
+
+
+def _read_number(value: object) -> float:
+    if not isinstance(value, int | float):
+        raise JsonMismatch("is not a number")
     return value
 
 

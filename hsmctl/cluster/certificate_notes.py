@@ -20,13 +20,8 @@ from hsmctl.base.errors import Conflict, Denied, DeviceError, Unreachable
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.state.remember import remember
-from hsmctl.state.rules.certificates import (
-    CertificateKind,
-    CertificateReading,
-    SeenCertificate,
-    certificate_readings,
-    merged_certificates,
-)
+from hsmctl.state.rules.certificate_readings import certificate_readings, reading_observation
+from hsmctl.state.rules.certificates import CertificateKind, CertificateReading, SeenCertificate, merged_certificates
 from hsmctl.state.rules.observation import Memory, Observation
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Key, ObjectClass
@@ -231,7 +226,7 @@ def _observation(reading: CertificateReading) -> Observation:
 
     That of the host `local` is not shared with a team, because the name means a different host on every machine.
     """
-    return reading.as_observation(is_private=reading.host == LOCAL)
+    return reading_observation(reading, is_private=reading.host == LOCAL)
 
 
 def _parse(pems: Iterable[tuple[str, str, str]]) -> tuple[SeenCertificate, ...]:

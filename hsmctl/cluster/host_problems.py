@@ -10,7 +10,8 @@ from hsmctl.cluster.rules.host_tests import HostResults, attempt_of
 from hsmctl.connection import Service
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
-from hsmctl.state.rules.observation import UNTESTED, Memory, Observation, Scope, Sighting, Subject, Topic
+from hsmctl.state.rules.notes import UNTESTED
+from hsmctl.state.rules.observation import Memory, Observation, Scope, Sighting, Subject, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, unclosed_problems
 from hsmctl.state.rules.ownership import is_of_retired_host
 
@@ -38,8 +39,9 @@ class HostProblems(Service):
         untested_ids = results.untested(problem.finding for problem in problems)
         are_hsms_working = len(cluster.active_hsms) == len(cluster.hsms) > 0 and not unhealthy_ids
         if untested_ids and are_hsms_working and not results.failed:
-            details = {UNTESTED + results.host: untested_ids}
-            observations.append(Observation(at=observation.at, scope=Scope(), details=details, is_private=True))
+            observations.append(
+                UNTESTED.observation(tuple(untested_ids), observation.at, results.host, is_private=True)
+            )
         remember(history, cluster.cluster_id, memory, observations)
 
     def _observation(self, results: HostResults, problems: Sequence[OpenProblem]) -> Observation:

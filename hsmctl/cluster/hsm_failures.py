@@ -14,6 +14,7 @@ from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.hsm_failure import HealthRecord
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
+from hsmctl.state.rules.noted_rosters import with_noted_rosters
 from hsmctl.state.rules.observation import Observation
 
 _logger = logging.getLogger(__name__)
@@ -33,7 +34,7 @@ class HsmFailures(Service):
         """Return each HSM's health in the day from `at`; raises HsmctlError if CloudWatch cannot be read."""
         read = partial(self.use(AwsMetrics).samples_of_day, cluster.cluster_id, sorted(hsm_ids), UNHEALTHY, at)
         samples = run_within(read, "CloudWatch", clock=self.clock, deadline=deadline_for_extras(self.clock, deadline))
-        roster = self.connection.rosters.of(cluster).with_notes(observations)
+        roster = with_noted_rosters(self.connection.rosters.of(cluster), observations)
         successor_ids = {old.hsm_id: new.hsm_id for old, new in roster.replacements() if old.hsm_id in hsm_ids}
         log_starts = self._log_starts(cluster.cluster_id, deadline) if successor_ids else {}
         records = {}

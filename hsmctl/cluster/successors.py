@@ -9,6 +9,7 @@ from hsmctl.cluster.rules.hsm_steps import find_hsm
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.connection import Service
 from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.rules.noted_rosters import with_noted_rosters
 from hsmctl.state.rules.roster import Roster
 
 
@@ -33,7 +34,7 @@ class Successors(Service):
     def roster(self, cluster: Cluster) -> Roster:
         """Return what this machine and the team's checks have seen."""
         memory = recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
-        return self.own_roster(cluster).with_notes(memory.observations)
+        return with_noted_rosters(self.own_roster(cluster), memory.observations)
 
     def handover(self, cluster: Cluster, *, has_missed_hsm: bool = True) -> HsmHandover:
         """Return how far AWS explains what a check has found. If a host has missed an HSM, read the cluster again."""

@@ -15,7 +15,8 @@ from hsmctl.connection import Service
 from hsmctl.kms.rules.key import KmsKey
 from hsmctl.kms.rules.key_list import expiries_after_listing
 from hsmctl.state.remember import remember
-from hsmctl.state.rules.kms_expiries import MaterialExpiry, expiries_observation, stored_expiries
+from hsmctl.state.rules.kms_expiries import expiries_observation, stored_expiries
+from hsmctl.state.rules.note_values import MaterialExpiry
 
 _logger = logging.getLogger(__name__)
 type _Expiries = Mapping[str, MaterialExpiry]

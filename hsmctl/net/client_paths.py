@@ -22,6 +22,7 @@ from hsmctl.net.rules.locate import planned_hsm
 from hsmctl.net.rules.past_probe import PastProbe, inherited_failures, past_probes
 from hsmctl.net.subnet_paths import NOT_ON_THE_WAY
 from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.rules.noted_rosters import with_noted_rosters
 
 _NO_SOURCE = PathToHsm(NetVerdict.UNKNOWN, "it has no source in the context")
 
@@ -50,7 +51,7 @@ class ClientPathReader(Service):
         pairs, unknown_path = self._explain(replace(cluster, hsms=targets), tuple(clients.values()))
         memory = recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
         failed_probes = [probe for probe in past_probes(memory.observations) if probe.verdict is NetVerdict.BLOCKED]
-        roster = self.connection.rosters.of(cluster).with_notes(memory.observations)
+        roster = with_noted_rosters(self.connection.rosters.of(cluster), memory.observations)
         successors = inherited_failures(failed_probes, roster, cluster)
         paths = []
         for entry in entries:

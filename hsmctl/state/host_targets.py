@@ -13,27 +13,27 @@ from typing import TYPE_CHECKING
 
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
-from hsmctl.state.rules.observation import Memory, Observation, Scope
+from hsmctl.state.rules.notes import HOST_TARGETS, HOSTS_OF
+from hsmctl.state.rules.observation import Memory
 
 if TYPE_CHECKING:
     from hsmctl.state.io.history_file import History
 
-HOSTS_OF = "hosts of "
-"""The prefix that, followed by a context's name, takes the place of a cluster id in the history."""
-
 
 def remember_targets(history: History, context: str, now: datetime, host: str, targets: Iterable[str]) -> None:
     """Store the targets of a host, replacing its earlier ones. `targets` must come from all its configurations."""
-    observation = Observation(at=now, scope=Scope(), details={host: sorted(targets)}, is_private=True)
+    observation = HOST_TARGETS.observation({host: tuple(sorted(targets))}, now, is_private=True)
     remember(history, HOSTS_OF + context, Memory(), [observation])
 
 
 def recall_targets(history: History, context: str, now: datetime) -> dict[str, frozenset[str]]:
-    """Return the targets by host name; empty if the history cannot be read."""
+    """Return the targets by host name; empty if the history cannot be read.
+
+    A host whose targets are unknown is expected to reach every cluster.
+    """
     observations = recall_if_readable(history, HOSTS_OF + context, now).observations
     return {
         host: frozenset(targets)
-        for observation in observations
-        for host, targets in observation.details.items()
-        if isinstance(targets, list)
+        for targets_by_host, _ in HOST_TARGETS.readable(observations)
+        for host, targets in targets_by_host.items()
     }

@@ -38,7 +38,9 @@ def recall(history: History, cluster_id: str, now: datetime) -> Memory:
     memory = with_earlier_releases(stored, rows, checks)
     if len(memory.observations) > len(stored.observations):
         with suppress(Unreachable):  # a folder that is read-only is converted each time
-            history.change_memory(cluster_id, lambda current: compact(with_earlier_releases(current, rows, checks)))
+            history.change_memory(
+                cluster_id, lambda current: compact(with_earlier_releases(current, rows, checks), cluster_id)
+            )
     return memory
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.rules.notes import has_notes
 from hsmctl.state.rules.observation import (
     Memory,
     Method,
@@ -50,7 +51,7 @@ def store(history: History, cluster_id: str, observations: Sequence[Observation]
             position = max(observation.at, position + timedelta.resolution)
             appended.append(replace(observation, position=position))
         check_times = memory.check_times | {observation.at for observation in observations if observation.verdict}
-        return compact(replace(memory, observations=tuple(appended), check_times=check_times))
+        return compact(replace(memory, observations=tuple(appended), check_times=check_times), cluster_id)
 
     history.change_memory(cluster_id, append)
 
@@ -72,7 +73,7 @@ def remember(history: History, cluster_id: str, earlier: Memory, observations: S
         if observation.findings
         or observation.sightings
         or observation.verdict
-        or observation.details
+        or has_notes(observation)
         or observation.key_count
         or subjects_with_problems & observation.scope.subjects
     ]

@@ -20,7 +20,6 @@ from threading import Lock
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.state.bucket_access import BucketFailed
-from hsmctl.state.host_targets import HOSTS_OF
 from hsmctl.state.io.history_file import History
 from hsmctl.state.io.state_copy import StateCopy
 from hsmctl.state.rules.check_file import (
@@ -34,6 +33,7 @@ from hsmctl.state.rules.check_file import (
 )
 from hsmctl.state.rules.earlier_releases import ProblemRow
 from hsmctl.state.rules.memory_file import memory_key, pack_memory, unpack_memory
+from hsmctl.state.rules.notes import HOSTS_OF, without_notes
 from hsmctl.state.rules.observation import NEVER, Memory, Observation, Topic
 from hsmctl.state.rules.ownership import as_received, back_from_team, for_team, own_findings
 from hsmctl.state.rules.past_check import PastCheck
@@ -274,7 +274,7 @@ def _merge_memories(team: Memory | None, local_memory: Memory, machine: Callable
         if not observation.is_sent:
             merged.append(observation)
         elif not observation.is_received and (findings := own_findings(observation)):  # a colleague has dropped it
-            merged.append(replace(observation, findings=findings, details={}, is_private=True))
+            merged.append(replace(without_notes(observation), findings=findings, is_private=True))
     observations = tuple(sorted(merged, key=lambda observation: observation.position))
     return replace(local_memory, observations=observations, check_times=team.check_times | local_memory.check_times)
 

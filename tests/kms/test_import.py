@@ -18,7 +18,7 @@ from support.world import NOW, MemoryJournal
 from hsmctl.kms.rules.key import KmsKey
 from hsmctl.kms.rules.key_list import expiries_after_listing
 from hsmctl.lab.aws.protocol import AwsError
-from hsmctl.state.rules.kms_expiries import MaterialExpiry
+from hsmctl.state.rules.note_values import MaterialExpiry
 from hsmctl.token.rules.key import KeyKind, KeySpec
 from hsmctl.token.rules.mechanism import Mechanism
 

@@ -32,9 +32,11 @@ from hsmctl.screens.state.settings.preferences import PreferencesFile
 from hsmctl.state.io.history_file import SqliteHistory
 from hsmctl.state.io.roster_files import RosterFiles
 from hsmctl.state.recall import recall
-from hsmctl.state.rules.certificates import CertificateKind, certificate_readings
+from hsmctl.state.rules.certificate_readings import certificate_readings, reading_observation
+from hsmctl.state.rules.certificates import CertificateKind
 from hsmctl.state.rules.lost_keys import is_lost_key
 from hsmctl.state.rules.memory_file import unpack_memory
+from hsmctl.state.rules.noted_rosters import with_noted_rosters
 from hsmctl.state.rules.observation import Whose
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
@@ -87,7 +89,7 @@ def test_the_known_certificates_are_read_whole(stored: Player) -> None:
     observations = recall(history, hold["cluster"], datetime.now(UTC)).observations
     reading = certificate_readings(observations)[CertificateKind.INTEGRATION, "app1"]
     assert [certificate.subject for certificate in reading.certificates] == ["CN=www.example.com"]
-    rewritten = json.loads(json.dumps(reading.as_observation().details))
+    rewritten = json.loads(json.dumps(reading_observation(reading).details))
     (as_stored,) = [
         observation.details for observation in observations if observation.details.keys() == rewritten.keys()
     ]
@@ -146,7 +148,7 @@ def test_the_owners_of_findings_are_read(stored: Player, machine: str, problems:
 def test_the_roster_knows_the_hsm_that_aws_has_replaced(stored: Player) -> None:
     (shared,) = (stored.folder / "owners" / "bucket").rglob("observations/*.json.gz")
     cluster = replace(three_hsms(), cluster_id=shared.name.partition(".")[0], region="us-east-1")
-    noted = Roster().with_notes(unpack_memory(shared.read_bytes()).observations)
+    noted = with_noted_rosters(Roster(), unpack_memory(shared.read_bytes()).observations)
     own = RosterFiles(stored.folder / "owners" / "monitor" / "rosters").of(cluster)
     assert len(list(noted.replacements())) == 1
     assert len(list(own.replacements())) == 1

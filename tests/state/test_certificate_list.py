@@ -4,17 +4,13 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.sample_cluster import CLUSTER
 from support.world import NOW
 
 from hsmctl.state.rules.certificate_list import list_certificates
+from hsmctl.state.rules.certificate_readings import certificate_readings, reading_observation
 from hsmctl.state.rules.certificate_steps import shared_id_fix
-from hsmctl.state.rules.certificates import (
-    CertificateKind,
-    CertificateReading,
-    SeenCertificate,
-    certificate_readings,
-    merged_certificates,
-)
+from hsmctl.state.rules.certificates import CertificateKind, CertificateReading, SeenCertificate, merged_certificates
 from hsmctl.state.rules.memory_file import pack_memory, unpack_memory
 from hsmctl.state.rules.observation import Memory, Observation, Scope
 from hsmctl.state.rules.open_problems import compact
@@ -179,7 +175,7 @@ def test_an_issuer_is_not_needed_by_what_its_namesake_has_issued():
 
 @pytest.mark.parametrize(("other", "due"), [(ROOT, ["cross"]), (NEXT_CROSS, [])])
 def test_a_reading_of_0_10_0_is_judged_by_names(other, due):
-    observation = reading(CROSS, other).as_observation()
+    observation = reading_observation(reading(CROSS, other))
     for fields in observation.details["certificates of stored "]["certificates"]:
         for name in ("is_self_signed", "has_key_usage", "key_identifier", "issuer_identifier"):
             del fields[name]
@@ -204,7 +200,7 @@ def test_a_reading_keeps_the_parts_that_it_did_not_see():
 
 def test_a_reading_is_stored_and_outlives_other_observations():
     much_later = Observation(at=in_days(400), position=in_days(400), scope=Scope())
-    memory = compact(Memory(observations=(reading(OLD).as_observation(), much_later)))
+    memory = compact(Memory(observations=(reading_observation(reading(OLD)), much_later)), CLUSTER)
     stored = unpack_memory(pack_memory(memory))
     assert list(certificate_readings(stored.observations).values()) == [reading(OLD)]
 

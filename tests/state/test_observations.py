@@ -19,9 +19,9 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import NotServed
 from hsmctl.state.recall import recall
 from hsmctl.state.remember import remember, store
-from hsmctl.state.rules.certificates import has_certificates
 from hsmctl.state.rules.check_file import compress_lines
 from hsmctl.state.rules.memory_file import memory_key, pack_memory, unpack_memory
+from hsmctl.state.rules.notes import CERTIFICATES
 from hsmctl.state.rules.observation import Memory, Method, Observation, Scope, SeenKey, Sighting, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import compact, open_problems
 from hsmctl.state.rules.past_check import PastCheck
@@ -329,7 +329,7 @@ def test_repeated_checks_do_not_add_up_and_a_newer_format_is_refused(office):
     for _ in range(3):
         office.check("ann", MISSING)
     memory = office.history_of("ben").memory(CLUSTER)
-    assert [has_certificates(observation) for observation in memory.observations] == [
+    assert [bool(CERTIFICATES.abouts(observation)) for observation in memory.observations] == [
         True,
         False,
         False,
@@ -375,7 +375,7 @@ def test_what_is_dropped_changes_no_answer(drawn):
     memory = Memory()
     for number, look in enumerate(drawn):
         everything.append(replace(look, position=NOW + number * MINUTE, follows=memory.position))
-        memory = compact(Memory(observations=(*memory.observations, everything[-1])))
+        memory = compact(Memory(observations=(*memory.observations, everything[-1])), CLUSTER)
         assert answer(memory.observations) == answer(everything)
 
 

@@ -17,7 +17,7 @@ from support.world import CLUSTER, HSMS, NOW, aws_context
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.state.remember import store as store_observations
-from hsmctl.state.rules.certificates import certificate_readings
+from hsmctl.state.rules.certificate_readings import certificate_readings, reading_observation
 
 CA = certificates.root("clients", NOW)
 KEY = ec.generate_private_key(ec.SECP256R1())
@@ -268,7 +268,7 @@ def test_a_listing_completes_what_an_earlier_release_has_noted(world, root):
     store_with_root(world, root.certificate(Holder("CN=Root")))
     reading = certificate_readings(world.history.memory(CLUSTER).observations)["stored", ""]
     earlier = tuple(replace(known, is_self_signed=None, issuer_identifier="") for known in reading.certificates)
-    store_observations(world.history, CLUSTER, [replace(reading, certificates=earlier).as_observation()])
+    store_observations(world.history, CLUSTER, [reading_observation(replace(reading, certificates=earlier))])
     assert alarms(world) == {"stored other": "warning"}
     world.do("key cert list")
     assert alarms(world) == {}

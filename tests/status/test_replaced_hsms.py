@@ -16,6 +16,8 @@ from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.state.remember import store
 from hsmctl.state.rules.initialization import Initialization
+from hsmctl.state.rules.noted_rosters import with_noted_rosters
+from hsmctl.state.rules.notes import ROSTER
 from hsmctl.state.rules.roster import Roster
 
 pytestmark = pytest.mark.extended
@@ -129,8 +131,8 @@ def test_the_teams_roster_forgets_an_hsm_long_after_it_has_left(world):
     successor = replace_first(world)
     world.clock.sleep(8 * MINUTE)
     later = world.clock.now() + timedelta(days=100)
-    note = Roster().after(world.orders, later).merged(roster).note(later)
-    assert {seen.hsm_id for seen in Roster().with_notes([note]).hsms} == {successor, *HSMS[1:]}
+    note = ROSTER.observation(Roster().after(world.orders, later).merged(roster).without_old(later), later)
+    assert {seen.hsm_id for seen in with_noted_rosters(Roster(), [note]).hsms} == {successor, *HSMS[1:]}
 
 
 def test_a_damaged_roster_is_done_without(world):

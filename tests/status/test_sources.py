@@ -25,8 +25,10 @@ from hsmctl.host.rules.client_check import ClientAspect, ClientFinding
 from hsmctl.host.rules.probe import ProbeAnswer, ProbePair, ProbeResult, ProbeTarget
 from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.net.rules.past_probe import probes_to_store
-from hsmctl.state.rules.kms_expiries import MaterialExpiry, expiries_observation
+from hsmctl.state.rules.kms_expiries import expiries_observation
 from hsmctl.state.rules.lost_keys import ExpectedBy
+from hsmctl.state.rules.note_values import MaterialExpiry
+from hsmctl.state.rules.notes import ROSTER
 from hsmctl.state.rules.observation import Observation, Scope
 from hsmctl.state.rules.roster import Roster
 from hsmctl.status.batch_reader import BatchReader
@@ -76,7 +78,9 @@ def left_over_hsm():
         original=(first.hsm_id, "hsm-old"),
         zone=third.zone,
     )
-    return replace(facts, memory=memory_of(roster.note(before)), actions=EarlierActions(purchases=(purchase,)))
+    return replace(
+        facts, memory=memory_of(ROSTER.observation(roster, before)), actions=EarlierActions(purchases=(purchase,))
+    )
 
 
 def recovered_hsm():

@@ -16,7 +16,8 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.kms.rules.key import KmsKey, KmsKeyState
 from hsmctl.kms.rules.store import FAILED, next_command
-from hsmctl.state.rules.kms_expiries import EXPIRY_WARNING, MaterialExpiry, reimport_command
+from hsmctl.state.rules.kms_expiries import reimport_command
+from hsmctl.state.rules.note_values import EXPIRY_WARNING, MaterialExpiry
 from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import uri_of
 

@@ -2,8 +2,7 @@
 
 `net probe` stores the result for each client and HSM address as an `Observation`. A failed probe stays an open problem
 until a later probe or a connection passes, or it is dismissed. If its HSM leaves, the host must reach every working
-HSM instead. `status`, the screens and the check before deleting HSMs read the results with `past_probes`. The keys in
-an observation's `details` are a stored format.
+HSM instead. `status`, the screens and the check before deleting HSMs read the results with `past_probes`.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -18,6 +17,8 @@ from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeR
 from hsmctl.host.rules.skipped_hosts import ConnectionLost, HostDown
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.probe_verdict import judge_probe
+from hsmctl.state.rules.note_values import StoredProbe
+from hsmctl.state.rules.notes import PROBE
 from hsmctl.state.rules.observation import Observation, Scope, Sighting, StoredFinding, Subject, Topic, Whose
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.state.rules.roster import LONGEST_REPLACEMENT, Roster
@@ -54,18 +55,18 @@ class PastProbe:
         has a finding, which opens a problem. A probe from this machine is marked private, because it says nothing about
         a colleague's machine, and so is one that this machine could not make.
         """
-        details = {
-            "client": self.client,
-            "hsm": self.hsm_id,
-            "address": self.address,
-            "verdict": self.verdict.value,
-            "answer": self.answer,
-            "why": self.why,
-        }
+        stored = StoredProbe(
+            client=self.client,
+            hsm=self.hsm_id,
+            address=self.address,
+            verdict=self.verdict.value,
+            answer=self.answer,
+            why=self.why,
+        )
         scope = Scope(subjects=frozenset({self.subject}))
         if self.client == LOCAL:
             whose = Whose.OBSERVER
-        observation = Observation(at=self.at, scope=scope, details=details, is_private=whose is Whose.OBSERVER)
+        observation = PROBE.added_to(Observation(at=self.at, scope=scope, is_private=whose is Whose.OBSERVER), stored)
         problem_id = " ".join(self.subject)
         if self.verdict is NetVerdict.REACHABLE:
             return observation.with_sightings({problem_id: Sighting.IN_ORDER})
@@ -85,22 +86,29 @@ def past_probes(observations: Sequence[Observation], unhealthy_ids: Collection[s
     open_subjects = {problem.finding.subject for problem in unclosed_problems(observations)}
     probes = {}
     for observation in observations:
-        match observation.details:
-            case {"client": client, "hsm": hsm, "address": address, "verdict": verdict, "answer": answer, "why": why}:
-                probes[client, address] = PastProbe(
-                    client=str(client),
-                    hsm_id=str(hsm),
-                    address=str(address),
-                    at=observation.at,
-                    verdict=NetVerdict(str(verdict)),
-                    answer=str(answer),
-                    why=str(why),
-                )
+        if probe := _stored_probe(observation):
+            probes[probe.client, probe.address] = probe
     return [
         probe
         for probe in probes.values()
         if probe.verdict is NetVerdict.REACHABLE or probe.subject in open_subjects or probe.hsm_id in unhealthy_ids
     ]
+
+
+def _stored_probe(observation: Observation) -> PastProbe | None:
+    """Return the probe that an observation has."""
+    stored = PROBE.read(observation)
+    if isinstance(stored, StoredProbe) and stored.verdict in NetVerdict:
+        return PastProbe(
+            client=stored.client,
+            hsm_id=stored.hsm,
+            address=stored.address,
+            at=observation.at,
+            verdict=NetVerdict(stored.verdict),
+            answer=stored.answer,
+            why=stored.why,
+        )
+    return None
 
 
 def outlasting_failures(

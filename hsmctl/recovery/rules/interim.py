@@ -15,8 +15,8 @@ from enum import Enum, auto
 
 from hsmctl.cluster.rules.audit_log import CREATES, SUCCESS, TOMBSTONE, AuditEntry, find_missing_entries
 from hsmctl.recovery.rules.manifest import USER, BackupDifference, Manifest, ManifestEntry, Mismatch, differences
+from hsmctl.state.rules.observation import CLOCKS_APART
 from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, handle_of, without_session_keys
-from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART
 
 _SHARE_OPCODE = "CN_SHARE_OBJECT"
 

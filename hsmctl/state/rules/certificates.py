@@ -4,23 +4,17 @@ Reading them needs a login or a client host, which `status` usually does without
 certificates stores a `CertificateReading`, and `certificate_list.py` judges them later. The certificates that AWS
 reports with the cluster are not stored.
 
-A reading is kept in the `details` of an observation; earlier releases ignore it. The newest reading of a kind and host
-replaces the one before. The field names of both classes are a stored format.
+The newest reading of a kind and host replaces the one before; `certificate_readings.py` stores and reads them. The
+field names of `SeenCertificate` are a stored format.
 """
 
-from collections.abc import Collection, Iterable, Sequence
-from dataclasses import asdict, dataclass, replace
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from enum import StrEnum
 
-from hsmctl.base.typed_json import StoredForm, read_as
-from hsmctl.state.rules.observation import Observation, Scope
-
-LASTING_DETAIL = "certificates of "
-"""The prefix of the key under which an observation's `details` has a reading. Such a detail never expires."""
 OWN_CERTIFICATES = "cluster-certificates"
 """The name by which an operator dismisses the expiry of the certificates that AWS reports with the cluster."""
-_ACCEPTED = f"{LASTING_DETAIL}the cluster, accepted"
 _REFRESH_AFTER = timedelta(hours=12)
 """After this time, unchanged certificates are stored again, so that their age is right."""
 
@@ -82,21 +76,6 @@ class CertificateReading:
     is_complete: bool = True
     """False if some of a host's certificates have never been read."""
 
-    def as_observation(self, *, is_private: bool = False) -> Observation:
-        """Return the observation that stores this reading, with no findings and an empty scope.
-
-        Args:
-            is_private: Whether it is about this machine, and so must not be sent to the team's shared history.
-        """
-        fields = {
-            "kind": self.kind,
-            "host": self.host,
-            "complete": self.is_complete,
-            "certificates": [_certificate_fields(certificate) for certificate in self.certificates],
-        }
-        details = {f"{LASTING_DETAIL}{self.kind} {self.host}": fields}
-        return Observation(at=self.at, scope=Scope(), details=details, is_private=is_private)
-
     def with_dismissed(self, digests: Collection[str]) -> CertificateReading:
         """Return the reading in which the certificates with these SHA-256 digests raise no alarm."""
         certificates = tuple(
@@ -114,40 +93,6 @@ class CertificateReading:
         if earlier is None or (earlier.certificates, earlier.is_complete) != (self.certificates, self.is_complete):
             return True
         return bool(self.certificates) and self.at - earlier.at > _REFRESH_AFTER
-
-
-_FORM = StoredForm(CertificateReading, names={"is_complete": "complete"}, required=["host", "is_complete"])
-
-
-def acceptance(now: datetime) -> Observation:
-    """Return the observation that an operator has accepted the present state of the cluster's own certificates."""
-    return Observation(at=now, scope=Scope(), details={_ACCEPTED: {}})
-
-
-def accepted_at(observations: Iterable[Observation]) -> datetime | None:
-    """Return the time of the last `acceptance`."""
-    return max((observation.at for observation in observations if _ACCEPTED in observation.details), default=None)
-
-
-def has_certificates(observation: Observation) -> bool:
-    """Return whether an observation stores a reading. It is then kept until the next reading, however old."""
-    return any(name.startswith(LASTING_DETAIL) for name in observation.details)
-
-
-def certificate_readings(observations: Iterable[Observation]) -> dict[tuple[CertificateKind, str], CertificateReading]:
-    """Return the newest reading of each kind and host. `observations` must be sorted oldest first."""
-    readings = {}
-    for observation in filter(has_certificates, observations):
-        for fields in observation.details.values():
-            if reading := _parse_reading(observation.at, fields):
-                readings[reading.kind, reading.host] = reading
-    return readings
-
-
-def count_stored(observations: Iterable[Observation]) -> int:
-    """Return how many certificates the HSMs stored when they were last listed. Every crypto user lists the same."""
-    reading = certificate_readings(observations).get((CertificateKind.STORED, ""))
-    return len({(stored.name, stored.sha256) for stored in reading.certificates}) if reading else 0
 
 
 def merged_certificates(
@@ -170,16 +115,3 @@ def merged_certificates(
     ]
     renewed = [replace(certificate, is_dismissed=certificate.sha256 in dismissed) for certificate in seen]
     return tuple(sorted((*unread_certificates, *renewed), key=lambda merged: (merged.part, merged.name, merged.sha256)))
-
-
-def _certificate_fields(certificate: SeenCertificate) -> dict[str, object]:
-    times = {"not_before": certificate.not_before.isoformat(), "not_after": certificate.not_after.isoformat()}
-    return {**asdict(certificate), **times}
-
-
-def _parse_reading(read_at: datetime, fields: object) -> CertificateReading | None:
-    """Return a stored reading; None if it is damaged, so that its kind counts as never read."""
-    try:
-        return read_as(CertificateReading, {**read_as(dict[str, object], fields), "at": read_at.isoformat()}, _FORM)
-    except ValueError:
-        return None

@@ -1,40 +1,15 @@
 """Stores when the key material that was imported into KMS expires, so that `status` can warn without asking KMS.
 
-A cluster's list is kept in the `details` of an observation, and the newest list replaces the one before. The field
-names of `MaterialExpiry` are a stored format.
+A cluster's newest list replaces the one before.
 """
 
 from collections.abc import Iterable
-from contextlib import suppress
-from dataclasses import asdict, dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from hsmctl.base.command import Blank, Command
-from hsmctl.base.typed_json import read_as
-from hsmctl.state.rules.certificates import LASTING_DETAIL
-from hsmctl.state.rules.observation import Observation, Scope
-
-EXPIRY_WARNING = timedelta(days=14)
-"""How long before its expiry `status` and `kms key list` report imported key material."""
-_DETAIL = f"{LASTING_DETAIL}KMS, imported key material"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MaterialExpiry:
-    """The day on which KMS deletes the imported material of one key."""
-
-    key_id: str
-    name: str
-    """The KMS key's alias, or else its id."""
-    expires: datetime
-    source: str = ""
-    """The URI of the key that was imported; empty if hsmctl did not import it."""
-    source_cluster: str = ""
-    is_dismissed: bool = False
-
-    def is_due(self, now: datetime) -> bool:
-        """Return whether it raises an alarm."""
-        return not self.is_dismissed and self.expires - now < EXPIRY_WARNING
+from hsmctl.state.rules.note_values import MaterialExpiries, MaterialExpiry
+from hsmctl.state.rules.notes import KMS_EXPIRIES
+from hsmctl.state.rules.observation import Observation
 
 
 def reimport_command(name: str, source: str, source_cluster: str) -> Command:
@@ -45,20 +20,15 @@ def reimport_command(name: str, source: str, source_cluster: str) -> Command:
 
 def expiries_observation(expiries: Iterable[MaterialExpiry], now: datetime) -> Observation:
     """Return the observation that stores the whole list of a cluster."""
-    rows = [{**asdict(expiry), "expires": expiry.expires.isoformat()} for expiry in expiries]
-    return Observation(at=now, scope=Scope(), details={_DETAIL: {"keys": rows}})
+    return KMS_EXPIRIES.observation(MaterialExpiries(keys=tuple(expiries)), now)
 
 
 def stored_expiries(observations: Iterable[Observation]) -> tuple[MaterialExpiry, ...]:
     """Return the newest list that can be read. `observations` must be sorted oldest first."""
-    expiries: tuple[MaterialExpiry, ...] = ()
-    for observation in observations:
-        if _DETAIL in observation.details:
-            with suppress(KeyError, ValueError):
-                expiries = read_as(dict[str, tuple[MaterialExpiry, ...]], observation.details[_DETAIL])["keys"]
-    return expiries
+    lists = [expiries.keys for expiries, _ in KMS_EXPIRIES.readable(observations)]
+    return lists[-1] if lists else ()
 
 
 def noted_at(observations: Iterable[Observation]) -> datetime | None:
     """Return when the list last changed."""
-    return max((observation.at for observation in observations if _DETAIL in observation.details), default=None)
+    return max((observation.at for observation in filter(KMS_EXPIRIES.is_in, observations)), default=None)

@@ -26,8 +26,8 @@ from hsmctl.state.rules.past_check import PASSING_VERDICTS
 RECENT = timedelta(hours=24)
 """How long an observation is taken to describe the present."""
 NEVER = datetime.min.replace(tzinfo=UTC)
-UNTESTED = "untested:"
-"""Begins the name of a detail with the ids of a host's problems that even a whole check of it could not test."""
+CLOCKS_APART = timedelta(minutes=10)
+"""How far before and after a check the logs are searched, since its machine's clock may have been wrong."""
 
 
 class Topic(StrEnum):
@@ -237,7 +237,7 @@ class Observation:
     unlisted_users: tuple[str, ...] = ()
     """The crypto users who may have keys that a sync check did not list."""
     details: Mapping[str, object] = field(default_factory=dict)
-    """JSON values, such as the listed keys, that the next observation with this scope replaces."""
+    """The JSON of its notes, such as the listed keys. Read and write them through `notes.py`."""
     is_private: bool = False
     """Whether it is about this machine, and so is not sent to the team."""
     is_sent: bool = False

@@ -5,22 +5,18 @@ HSM. DescribeClusters tells neither that nor an HSM's age, so every reading of a
 sync check also stores the roster as a note, which brings it to the other machines of a team.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
-from hsmctl.base.json_encoding import json_value
-from hsmctl.base.typed_json import JsonMismatch, read_as
-from hsmctl.state.rules.observation import NEVER, Observation, Scope
+from hsmctl.state.rules.observation import NEVER
 
 RETENTION = timedelta(days=90)
 """How long an HSM is remembered after it was last listed."""
 LONGEST_REPLACEMENT = timedelta(hours=1)
 FIRST_METRICS = timedelta(minutes=30)
 """The time that a new HSM gets for its first values in CloudWatch."""
-_NOTE = "roster"
 _YOUNGER_LAST = (
     HsmState.DELETED,
     HsmState.DELETE_IN_PROGRESS,
@@ -90,9 +86,10 @@ class Roster:
             retention_days = cluster.backup_retention_days
             outline = ClusterOutline(name=cluster.name, subnets=cluster.subnets, retention_days=retention_days)
         reading = Roster(hsms=tuple(sightings), read_at=now, empty_at=empty_at, outline=outline)
-        return self.merged(reading)._without_old(now)
+        return self.merged(reading).without_old(now)
 
-    def _without_old(self, now: datetime) -> Roster:
+    def without_old(self, now: datetime) -> Roster:
+        """Return the roster without the HSMs that were last listed too long ago."""
         return replace(self, hsms=tuple(seen for seen in self.hsms if now - seen.last_seen <= RETENTION))
 
     def merged(self, other: Roster) -> Roster:
@@ -115,19 +112,6 @@ class Roster:
             outline=other.outline or self.outline,
             deleted_in=other.deleted_in or self.deleted_in,
         )
-
-    def with_notes(self, observations: Iterable[Observation]) -> Roster:
-        """Return the roster with what sync checks have noted, also on other machines."""
-        roster = self
-        for observation in observations:
-            if _NOTE in observation.details:
-                with suppress(JsonMismatch):
-                    roster = read_as(Roster, observation.details[_NOTE]).merged(roster)
-        return roster
-
-    def note(self, now: datetime) -> Observation:
-        """Return the observation that stores the roster, and replaces an earlier one."""
-        return Observation(at=now, scope=Scope(), details={_NOTE: json_value(self._without_old(now))})
 
     def find(self, hsm_id: str) -> SeenHsm | None:
         """Return what was seen of an HSM."""

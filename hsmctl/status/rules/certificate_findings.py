@@ -16,15 +16,9 @@ from hsmctl.base.text_format import pluralize, printable
 from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.state.rules.certificate_list import CertificateStanding, ListedCertificate, list_certificates, standing_at
+from hsmctl.state.rules.certificate_readings import accepted_at, certificate_readings
 from hsmctl.state.rules.certificate_steps import dismissal, retirement_steps, shared_id_fix, shared_id_risk
-from hsmctl.state.rules.certificates import (
-    OWN_CERTIFICATES,
-    CertificateKind,
-    CertificateReading,
-    SeenCertificate,
-    accepted_at,
-    certificate_readings,
-)
+from hsmctl.state.rules.certificates import OWN_CERTIFICATES, CertificateKind, CertificateReading, SeenCertificate
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.token.rules.hsm_types import type_named

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 from hsmctl.base.command import Command
 from hsmctl.base.fix import Fix
-from hsmctl.state.rules.kms_expiries import MaterialExpiry, noted_at, reimport_command, stored_expiries
+from hsmctl.state.rules.kms_expiries import noted_at, reimport_command, stored_expiries
+from hsmctl.state.rules.note_values import MaterialExpiry
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 

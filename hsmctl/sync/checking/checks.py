@@ -38,6 +38,7 @@ from hsmctl.state.io.key_names import store_key_names
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.lost_keys import ExpectedBy
+from hsmctl.state.rules.notes import READING_FAILED
 from hsmctl.state.rules.observation import Memory, Observation, Scope
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.state.rules.past_check import PastCheck
@@ -53,7 +54,6 @@ from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.listing.owner_passwords import typing_step
 from hsmctl.sync.replicas.each_hsm_check import ReplicaCliChecks
 from hsmctl.sync.replicas.replica_check import ReplicaChecks
-from hsmctl.sync.rules.advice.situation import READING_FAILED
 from hsmctl.sync.rules.checking.baseline import Baseline, BaselineChanges
 from hsmctl.sync.rules.checking.baseline_journal import EXPLAINING_RECORDS, explain_losses
 from hsmctl.sync.rules.checking.baseline_losses import observe_baseline
@@ -367,8 +367,7 @@ class SyncChecks(Service):
         try:
             report = self.use(ReplicaCliChecks).check(cluster, host, memory, deadline)
         except HsmctlError as error:
-            details = {READING_FAILED: str(error)}
-            failure = Observation(at=self.clock.now(), scope=Scope(), details=details, is_private=True)
+            failure = READING_FAILED.observation(str(error), self.clock.now(), is_private=True)
             self._remember(cluster.cluster_id, memory, failure)
             raise
         vanished = self.use(EvidenceChecks).find_vanished(cluster, memory.followed_by(report.observation), deadline)

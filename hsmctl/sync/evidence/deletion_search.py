@@ -1,7 +1,7 @@
 """Searches the audit logs for the deletions that failed HSMs have missed."""
 
 import logging
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
@@ -9,23 +9,19 @@ from functools import partial
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
-from hsmctl.base.json_encoding import json_value
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
 from hsmctl.cluster.rules.log_search import key_and_user_searches
 from hsmctl.cluster.rules.staying import failed_hsm_ids
 from hsmctl.connection import Service
-from hsmctl.state.rules.observation import Memory
+from hsmctl.state.rules.note_values import MissedDeletions, StoredKeyDigests
+from hsmctl.state.rules.notes import MISSED_DELETIONS
+from hsmctl.state.rules.observation import Memory, Observation
 from hsmctl.sync.evidence.earlier_counts import EarlierCounts
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence
-from hsmctl.sync.rules.evidence.key_ages import StoredKeyDigests, last_key_digests
+from hsmctl.sync.rules.evidence.key_ages import last_key_digests
 from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, handle_of
-from hsmctl.sync.rules.evidence.missed_deletions import (
-    MISSED_DELETIONS,
-    MissedDeletions,
-    logged_deletions,
-    missed_times,
-)
+from hsmctl.sync.rules.evidence.missed_deletions import logged_deletions, missed_times
 
 _logger = logging.getLogger(__name__)
 _COUNT_BEFORE = timedelta(minutes=2)
@@ -35,26 +31,31 @@ _COUNT_BEFORE = timedelta(minutes=2)
 class DeletionSearch(Service):
     """Compares the last listing of all HSMs with one that misses the failed ones."""
 
-    def details(
-        self, cluster: Cluster, evidence: ClusterEvidence, memory: Memory, deadline: float | None
-    ) -> dict[str, object]:
-        """Return what a check stores of them. Nothing is read unless the host reaches just the working HSMs."""
+    def add_missed(
+        self,
+        observation: Observation,
+        cluster: Cluster,
+        evidence: ClusterEvidence,
+        memory: Memory,
+        deadline: float | None,
+    ) -> Observation:
+        """Add the missed deletions to a check. Nothing is read unless the host reaches just the working HSMs."""
         failed_ids = failed_hsm_ids(cluster, evidence.unhealthy)
         misses_only_failed = evidence.members - len(failed_ids) <= (evidence.connected or 0) < evidence.members
         listing = last_key_digests(evidence, memory) if misses_only_failed else None
         if listing is None or evidence.keys is None:
-            return {}
+            return observation
         gone_keys = listing.handles - {handle_of(key.reference) for key in evidence.keys}
         gone_users = listing.user_names - {user.name for user in evidence.users or ()}
         if not gone_keys and not gone_users:
-            return {}
+            return observation
         until = deadline_for_extras(self.clock, deadline)
         search = partial(self._search, cluster, failed_ids, listing, gone_keys, gone_users)
         try:
-            return {MISSED_DELETIONS: json_value(run_within(search, "AWS", clock=self.clock, deadline=until))}
+            return MISSED_DELETIONS.added_to(observation, run_within(search, "AWS", clock=self.clock, deadline=until))
         except HsmctlError as error:
             _logger.info("deletions were not searched: %s", error)
-            return {}
+            return observation
 
     def _search(
         self,
@@ -63,7 +64,7 @@ class DeletionSearch(Service):
         listing: StoredKeyDigests,
         gone_keys: frozenset[int],
         gone_users: frozenset[str],
-    ) -> Mapping[str, MissedDeletions]:
+    ) -> dict[str, MissedDeletions]:
         request = LogRequest(
             cluster_id=cluster.cluster_id,
             since=listing.at - CLOCK_DIFFERENCE,

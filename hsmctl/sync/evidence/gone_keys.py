@@ -11,7 +11,6 @@ from functools import partial
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
-from hsmctl.base.json_encoding import json_value
 from hsmctl.base.text_format import short_label
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
@@ -21,13 +20,14 @@ from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.cluster.rules.log_search import LogSearch, key_and_user_searches
 from hsmctl.connection import Service
 from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, ExpectedBy, dismissed_keys, lost_key_of, may_be_same
-from hsmctl.state.rules.observation import Memory, Observation, SeenKey, Sighting, StoredFinding
+from hsmctl.state.rules.note_values import Absence, KeyCheck, OwnedKeys
+from hsmctl.state.rules.notes import OWNED_KEYS
+from hsmctl.state.rules.observation import CLOCKS_APART, Memory, Observation, SeenKey, Sighting, StoredFinding
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence import gone_keys as rules
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, format_minute
-from hsmctl.sync.rules.evidence.gone_keys import Absence, KeyCheck, OwnedKeys
 from hsmctl.sync.rules.evidence.key_events import handle_of
-from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, KeyIndex
+from hsmctl.sync.rules.evidence.sightings import KeyIndex
 
 _logger = logging.getLogger(__name__)
 _DELETIONS = LogSearch(any_of=(TOMBSTONE, rules.DELETE_USER))
@@ -71,9 +71,9 @@ class GoneKeys(Service):
         owned = rules.after_search(owned, searched, losses, check)
 
         findings = (_loss(absence, key) for absence in losses for key in absence.keys)
-        details = {**observation.details, rules.OWNED_KEYS: json_value(owned)}
+        observation = OWNED_KEYS.added_to(observation, owned)
         names = tuple(key.label or key.reference for absence in owned.absences for key in absence.keys)
-        return replace(observation, findings=(*observation.findings, *findings), details=details), names
+        return replace(observation, findings=(*observation.findings, *findings)), names
 
     def _without_dismissed(self, cluster_id: str, owned: OwnedKeys, memory: Memory) -> OwnedKeys:
         """Forget the gone keys whose loss an operator has accepted already, because a baseline had reported it."""

@@ -12,6 +12,7 @@ from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.state.remember import remember
+from hsmctl.state.rules.noted_rosters import with_noted_rosters
 from hsmctl.state.rules.observation import Memory, Observation, Scope, Sighting
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.state.rules.roster import Roster
@@ -37,7 +38,7 @@ class HealedSurpluses(Service):
         surpluses = departed_surpluses(problems, cluster)
         if not surpluses:
             return observations
-        roster = self.connection.rosters.of(cluster).with_notes(observations)
+        roster = with_noted_rosters(self.connection.rosters.of(cluster), observations)
         surpluses = [surplus for surplus in surpluses if may_have_healed(surplus, roster, observations)]
         read = partial(self._healed, _with_former_hsms(cluster, roster, surpluses), surpluses, problems)
         until = deadline_for_extras(self.clock, deadline)

@@ -26,9 +26,9 @@ from hsmctl.base.text_format import pluralize
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.remember import remember
+from hsmctl.state.rules.notes import EVIDENCE_SAVED
 from hsmctl.state.rules.observation import Memory, Observation, Scope
 from hsmctl.state.rules.past_check import Cell, PastCheck
-from hsmctl.sync.rules.advice.situation import EVIDENCE_SAVED
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClueSource, SyncFinding
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
@@ -81,7 +81,7 @@ def note_written(connection: Connection, facts: EvidenceFacts, path: Path) -> No
     """Remember the file on this machine, so that writing it is not advised again."""
     for cluster in facts.clusters:
         scope = Scope(hsms=tuple(hsm.hsm_id for hsm in cluster.hsms))
-        note = Observation(at=facts.at, scope=scope, details={EVIDENCE_SAVED: str(path.absolute())}, is_private=True)
+        note = EVIDENCE_SAVED.added_to(Observation(at=facts.at, scope=scope, is_private=True), str(path.absolute()))
         remember(connection.history, cluster.cluster_id, Memory(), [note])
 
 

@@ -15,6 +15,7 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Unreachable
 from hsmctl.change.storage import Hold
 from hsmctl.state.remember import store
+from hsmctl.state.rules.certificate_readings import reading_observation
 from hsmctl.state.rules.certificates import CertificateKind, CertificateReading, SeenCertificate
 from hsmctl.status.io.prometheus import write_file
 from hsmctl.status.rules.metrics import MetricsCollection, families
@@ -104,7 +105,7 @@ def _expiring_certificate(world: FaultyWorld) -> None:
         is_authority=False,
     )
     reading = CertificateReading(kind=CertificateKind.STORED, at=NOW, certificates=(certificate,))
-    store(world.history, CLUSTER, [reading.as_observation()])
+    store(world.history, CLUSTER, [reading_observation(reading)])
 
 
 def _history_fails(world: FaultyWorld) -> None:

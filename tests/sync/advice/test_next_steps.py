@@ -15,13 +15,15 @@ from hsmctl.base.settings.hints import ClusterSection, config_set
 from hsmctl.change.storage import Hold
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import UserDefect
+from hsmctl.state.rules.note_values import LastCounts
+from hsmctl.state.rules.notes import EVIDENCE_SAVED, LAST_COUNTS, READING_FAILED, UNLISTED_OWNERS
 from hsmctl.state.rules.observation import ListedKeyCount, Method, Observation, Scope, Sighting, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.status.rules.causes import adjust_for_repairs
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.status import cluster_status
 from hsmctl.sync.rules.advice.next_steps import failed_hsm_steps, with_next_steps
-from hsmctl.sync.rules.advice.situation import EVIDENCE_SAVED, READING_FAILED, EarlierActions, Purchase, Situation
+from hsmctl.sync.rules.advice.situation import EarlierActions, Purchase, Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     KEY_METRIC,
@@ -36,8 +38,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
 from hsmctl.sync.rules.evidence.problem_findings import current_finding, merge_with_earlier_checks
-from hsmctl.sync.rules.evidence.unlisted_owners import UNLISTED_OWNERS
-from hsmctl.sync.rules.removing.last_counts import LastCounts
 
 MINUTE = timedelta(minutes=1)
 GOOD, FAULTY, _ = three_hsms().hsms
@@ -47,7 +47,7 @@ BOUGHT = Purchase(
     hsm_id=NEW.hsm_id, began=NOW - 30 * MINUTE, ended=NOW - 20 * MINUTE, beside=(FAULTY.hsm_id,), despite_failure=True
 )
 HOLD = Hold(cluster_id=CLUSTER, reason="a key", set_at=NOW - 50 * MINUTE, set_by="ops")
-UNREADABLE = Observation(at=NOW, position=NOW, scope=Scope(), details={READING_FAILED: "no python3"})
+UNREADABLE = replace(READING_FAILED.observation("no python3", NOW), position=NOW)
 CHECKED = Observation(
     at=NOW, scope=Scope(hsms=(GOOD.hsm_id, NEW.hsm_id)), verdict="no difference seen", key_count=ListedKeyCount(1, 0)
 )
@@ -85,7 +85,7 @@ def situation_of(*looks, hsms=(GOOD, FAULTY), bought=(), for_keys=True, **fields
 
 def unlisted(*owners):
     """A check that has not listed the keys of these users."""
-    return replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: list(owners)})
+    return UNLISTED_OWNERS.added_to(replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope()), owners)
 
 
 def judged(*looks, hsms=(GOOD, FAULTY), hold=HOLD, bought=(), for_keys=True, held_at=HOLD.set_at, **other_facts):
@@ -126,7 +126,7 @@ def test_a_missing_key_from_the_alarm_to_the_release():
 @pytest.mark.parametrize(("differs_for", "passed_ago", "is_advised"), [(60, 70, False), (20, 70, True), (60, 20, True)])
 def test_evidence_is_advised_once_in_each_incident(differs_for, passed_ago, is_advised):
     scope = Scope(hsms=(GOOD.hsm_id, FAULTY.hsm_id))
-    written = Observation(at=NOW - 30 * MINUTE, scope=scope, details={EVIDENCE_SAVED: "case.json"})
+    written = EVIDENCE_SAVED.added_to(Observation(at=NOW - 30 * MINUTE, scope=scope), "case.json")
     passed = replace(CHECKED, at=NOW - passed_ago * MINUTE, scope=replace(scope, subjects=(Subject(Topic.USERS),)))
     assert ("sync evidence" in due(passed, written, missing(minutes=differs_for))) == is_advised
 
@@ -187,7 +187,7 @@ def test_a_machine_without_a_client_host_leaves_the_repair_to_another():
 )
 def test_nor_for_a_failed_hsm_that_has_missed_a_key(owners, lacking, verb):
     holders = tuple(hsm for hsm in (GOOD, FAULTY, NEW) if hsm is not lacking)
-    looks = (missing((lacking,), holders, read=True), replace(CHECKED, details={UNLISTED_OWNERS: owners}))
+    looks = (missing((lacking,), holders, read=True), UNLISTED_OWNERS.added_to(CHECKED, owners))
     situation = Situation(cluster=replace(three_hsms(), hsms=(GOOD, FAILED, NEW)), now=NOW, observations=looks)
     steps = failed_hsm_steps(FAILED, situation)
     assert [step.command.verb if step.command else None for step in steps if step.due] == [verb]
@@ -226,7 +226,7 @@ def test_an_hsm_that_was_just_ordered_is_awaited_before_aws_lists_it(hsm_id, min
 
 
 def due_for_failed_hsm(owner, count, *looks):
-    looks += (missing(holders=(GOOD, NEW), read=True), replace(CHECKED, details={UNLISTED_OWNERS: [owner]}))
+    looks += (missing(holders=(GOOD, NEW), read=True), UNLISTED_OWNERS.added_to(CHECKED, (owner,)))
     totals = {GOOD.hsm_id: 40, NEW.hsm_id: 40, FAILED.hsm_id: count}
     minutes = [NOW - ago * MINUTE for ago in range(30, 0, -1)]
     counts = {hsm_id: [Sample(minute, total) for minute in minutes] for hsm_id, total in totals.items() if total}
@@ -264,7 +264,7 @@ def test_beside_a_key_store_no_count_replaces_the_override(extra_keys, advice):
 
 
 def test_a_surplus_that_a_removal_has_noted_keeps_the_hsm_in_the_advice_too():
-    note = LastCounts(own_keys=39, extra_keys=1).observation(FAULTY.hsm_id, NOW - 40 * MINUTE)
+    note = LAST_COUNTS.observation(LastCounts(own_keys=39, extra_keys=1), NOW - 40 * MINUTE, FAULTY.hsm_id)
     assert f"Do not remove {FAULTY.hsm_id}" in due_beside_key_store([0] * 30, notes=(note,)).says
 
 

@@ -6,6 +6,7 @@ from support.status.scheduled_world import ScheduledWorld
 from support.world import CLUSTER, HSMS, NOW
 
 from hsmctl.state.remember import store
+from hsmctl.state.rules.certificate_readings import reading_observation
 from hsmctl.state.rules.certificates import CertificateKind, CertificateReading, SeenCertificate
 
 FULL_SCOPE = ("sync", "check", "--require-scope", "full")
@@ -25,7 +26,7 @@ def list_one_certificate(world, *users):
         SeenCertificate(part=user, not_before=NOW, not_after=NOW, is_authority=False, **texts) for user in users
     )
     reading = CertificateReading(kind=CertificateKind.STORED, at=NOW, certificates=certificates)
-    store(world.hsmctl(world.context, folder=world.folder).history, CLUSTER, [reading.as_observation()])
+    store(world.hsmctl(world.context, folder=world.folder).history, CLUSTER, [reading_observation(reading)])
 
 
 def add_user_without_password(world, name):

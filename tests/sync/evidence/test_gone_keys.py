@@ -18,7 +18,8 @@ from hsmctl.cluster.io.audit_log import AuditLogEntries
 from hsmctl.cluster.rules.audit_log import TOMBSTONE, AuditEntry
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.rules.evidence.gone_keys import Absence, KeyCheck, OwnedKeys, find_losses
+from hsmctl.state.rules.note_values import Absence, KeyCheck, OwnedKeys
+from hsmctl.sync.rules.evidence.gone_keys import find_losses
 from hsmctl.sync.rules.evidence.sightings import seen_key
 
 CRON = "sync check --all-clusters --require-keys"

@@ -18,7 +18,7 @@ from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Clue, ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.evidence.host_results import host_results
-from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, listing_details
+from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, with_listing
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report, subjects_seen
 from hsmctl.sync.rules.evidence.problem_findings import merge_with_earlier_checks
 from hsmctl.sync.rules.evidence.stored_findings import from_details
@@ -58,7 +58,7 @@ def continued(findings, *looks):
 
 
 def listed(evidence, at):
-    return Memory(observations=(Observation(at=at, scope=Scope(), details=listing_details(evidence, at, at)),))
+    return Memory(observations=(with_listing(Observation(at=at, scope=Scope()), evidence, at, at),))
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,7 @@ from hsmctl.aws.metrics import Sample
 from hsmctl.cluster.rules.lasting_gaps import GapTrend
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser, UserDefect
+from hsmctl.state.rules.note_values import MissedDeletions
 from hsmctl.state.rules.observation import Observation, Scope, SeenKey, StoredFinding, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -29,7 +30,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING
-from hsmctl.sync.rules.evidence.missed_deletions import MissedDeletions
 from hsmctl.sync.rules.listing.key_scope import UnlistedReason, UnlistedUser
 from hsmctl.sync.rules.removing.decision import RemovalCounts
 from hsmctl.sync.rules.removing.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy

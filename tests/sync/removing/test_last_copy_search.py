@@ -16,6 +16,7 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.state.rules.note_values import LastCounts
 from hsmctl.state.rules.observation import Subject, Topic
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.removing import last_copy_search
@@ -233,7 +234,7 @@ def test_a_search_for_last_copies_is_incomplete_without_a_whole_listing(keys, fa
 def test_a_preview_stores_a_surplus_of_users_against_all_other_hsms(leaving_count, extra_users, is_stored, monkeypatch):
     notes = []
     monkeypatch.setattr(last_copy_search, "remember", lambda *values: notes.extend(values[-1]))
-    last_counts = SimpleNamespace(extra_keys=0, extra_users=extra_users, observation=lambda *_: "note")
+    last_counts = LastCounts(extra_users=extra_users)
     counts = RemovalCounts(keys={HSMS[0]: minutely(2)})
     hsm = SimpleNamespace(hsm_id=HSMS[0], is_silent=True, counts=counts, last_counts=lambda: last_counts)
     search = SimpleNamespace(

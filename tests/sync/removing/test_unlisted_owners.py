@@ -22,10 +22,11 @@ from support.world import CLUSTER, HSMS, NOW
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.state.rules.notes import UNLISTED_OWNERS
 from hsmctl.state.rules.observation import ListedKeyCount, Method, Observation, Scope, SeenKey, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
-from hsmctl.sync.rules.evidence.unlisted_owners import UNLISTED_OWNERS, hsms_that_missed_keys, last_unlisted_owners
+from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys, last_unlisted_owners
 from hsmctl.sync.rules.removing.listed_copies import unlisted_owners
 
 A, B, C = HSMS
@@ -135,8 +136,8 @@ def test_which_hsms_have_missed_a_key(finding, reading, hsm_ids):
     assert hsms_that_missed_keys([problem]) == hsm_ids
 
 
-CHECK = replace(LOOK, verdict="not in sync", key_count=ListedKeyCount(1, 0), details={UNLISTED_OWNERS: ["bob"]})
-WHOLE_CHECK = replace(CHECK, details={})
+WHOLE_CHECK = replace(LOOK, verdict="not in sync", key_count=ListedKeyCount(1, 0))
+CHECK = UNLISTED_OWNERS.added_to(WHOLE_CHECK, ("bob",))
 READING = replace(WHOLE_CHECK, scope=Scope(method=Method.READING))
 
 

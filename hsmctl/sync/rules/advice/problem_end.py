@@ -14,7 +14,8 @@ from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.cluster.rules.count_gaps import latest_common_counts, select_recent
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.state.rules.dismissal_names import advised_name
-from hsmctl.state.rules.observation import RECENT, UNTESTED, Observation, Topic
+from hsmctl.state.rules.notes import UNTESTED
+from hsmctl.state.rules.observation import RECENT, Observation, Topic
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.advice.situation import Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
@@ -124,8 +125,8 @@ class ProblemEnd:
         """Return whether it is the kind of check that ends the problem, and has not found it again."""
         finding = self.problem.finding
         if finding.is_about_host:
-            untested_ids = note.details.get(UNTESTED + finding.name)
-            return isinstance(untested_ids, list) and finding.problem_id in untested_ids
+            untested_ids = UNTESTED.read(note, finding.name)
+            return isinstance(untested_ids, tuple) and finding.problem_id in untested_ids
         has_logged_in = finding.subject.topic is Topic.LOGIN and finding.subject in note.scope.subjects
         is_found_again = any(later.problem_id == finding.problem_id for later in note.findings)
         return (has_logged_in or (note.passed and note.has_checked_keys)) and not is_found_again

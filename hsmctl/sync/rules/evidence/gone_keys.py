@@ -8,91 +8,30 @@ prevents "lost", until the cluster's own deletions have shown that hsmctl recogn
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime, timedelta
 
-from hsmctl.base.typed_json import read_as
 from hsmctl.cluster.rules.audit_log import OPCODES, SUCCESS, TOMBSTONE, AuditEntry, find_missing_entries
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
+from hsmctl.state.rules.note_values import Absence, KeyCheck, OwnedKeys, OwnerListing
+from hsmctl.state.rules.notes import OWNED_KEYS
 from hsmctl.state.rules.observation import Memory, Observation, SeenKey, Subject, Topic, keys_of
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.key_events import handle_of
-from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, LOG_DELAY, seen_key
+from hsmctl.sync.rules.evidence.sightings import LOG_DELAY, seen_key
 
-OWNED_KEYS = "owned_keys"
-"""The name of the detail that stores the `OwnedKeys`."""
 DELETE_USER = "CN_DELETE_USER"
 _SEARCHED_FOR = timedelta(hours=1)
 _KEPT_UNSEARCHED = timedelta(days=7)
 """How long a gone key is kept while the logs cannot be read, or its owner does not list again."""
 _MOST_ABSENCES = 500
-"""Keeps the stored detail small on a busy cluster whose logs cannot be read."""
+"""Keeps the stored note small on a busy cluster whose logs cannot be read."""
 _DELETING_WORDS = ("TOMBSTONE", "DESTROY", "DELETE", "ERASE", "REMOVE")
 _DELETE_QUORUM_TOKEN = "CN_DELETE_TOKEN"  # noqa: S105 - an opcode
 _SESSION_FIELD = "Session Handle"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyCheck:
-    """When a check logged in to list keys, and on which HSMs."""
-
-    began: datetime
-    ended: datetime
-    hsms: tuple[str, ...]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OwnerListing:
-    """The keys of one owner that were the same on every HSM."""
-
-    check: KeyCheck
-    lines: str
-    """A line for each key; see `_line_of`. One text is faster to store and to compare than thousands of objects."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Absence:
-    """The keys of one owner that a check listed, and that the next one missed."""
-
-    owner: str
-    keys: tuple[SeenKey, ...]
-    listed: KeyCheck
-    missed: KeyCheck
-
-    @property
-    def since(self) -> datetime:
-        """The earliest time that the entry of their deletion can have."""
-        return self.listed.began - CLOCKS_APART
-
-    @property
-    def until(self) -> datetime:
-        """The latest such time. An entry outside these two is about another key with the same handle."""
-        return self.missed.ended + CLOCKS_APART
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OwnedKeys:
-    """What each check that lists keys passes on to the next."""
-
-    hsm_type: str = ""
-    listings: Mapping[str, OwnerListing] = field(default_factory=dict)
-    """The last complete listing of each owner."""
-    absences: tuple[Absence, ...] = ()
-    recognized: int = 0
-    """How many gone keys had a logged deletion."""
-    unexplained: int = 0
-    """How many had none, and could not be called lost either."""
-
-    def without(self, is_explained: Callable[[Absence, SeenKey], bool]) -> OwnedKeys:
-        """Return it without some of the gone keys."""
-        absences = (
-            replace(absence, keys=tuple(key for key in absence.keys if not is_explained(absence, key)))
-            for absence in self.absences
-        )
-        return replace(self, absences=tuple(absence for absence in absences if absence.keys))
 
 
 class PresentKeys:
@@ -138,12 +77,8 @@ def count_keys(absences: Iterable[Absence]) -> int:
 
 def stored_keys(memory: Memory, hsm_type: str) -> OwnedKeys:
     """Return what the last listing has passed on; nothing after a migration, which may change references and logs."""
-    details = (seen.details[OWNED_KEYS] for seen in reversed(memory.observations) if OWNED_KEYS in seen.details)
-    try:
-        stored = read_as(OwnedKeys, next(details, {}))
-    except ValueError:
-        return OwnedKeys(hsm_type=hsm_type)
-    return stored if stored.hsm_type == hsm_type else OwnedKeys(hsm_type=hsm_type)
+    stored = OWNED_KEYS.newest(memory.observations)
+    return stored if isinstance(stored, OwnedKeys) and stored.hsm_type == hsm_type else OwnedKeys(hsm_type=hsm_type)
 
 
 def covered_owners(owned: OwnedKeys, evidence: ClusterEvidence, observation: Observation) -> set[str]:

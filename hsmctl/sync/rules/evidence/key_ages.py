@@ -1,104 +1,43 @@
 """Works out how old a key is that some HSM lacks, to tell a new key that is being copied from a lost one.
 
 AWS reports no age, and audit logs arrive minutes late. So each sync check stores short digests of the keys that it
-listed (`listing_details`), and the next check compares its own keys with them (`key_ages`).
+listed (`with_listing`), and the next check compares its own keys with them (`key_ages`).
 
 For example, a check at 10:00 lists the key A on every HSM and does not list B. At 10:05 both are missing on one HSM. B
 was created after 10:00, so AWS may still be copying it. A had been everywhere, so it cannot be a copy in progress.
-
-A *detail* is a named JSON value in an observation.
 """
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import datetime, timedelta
 
-from hsmctl.base.json_encoding import json_value
-from hsmctl.base.typed_json import StoredForm, read_as
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
-from hsmctl.state.rules.observation import Memory, StoredFinding, keys_of
+from hsmctl.state.rules.note_values import MissingTimes, StoredKeyDigests
+from hsmctl.state.rules.notes import KEY_DIGESTS, MISSING_TIMES, Note, Unreadable
+from hsmctl.state.rules.observation import Memory, Observation, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel, KeyPast
 from hsmctl.sync.rules.evidence.key_events import handle_of, logged_keys
 from hsmctl.sync.rules.evidence.sightings import KeyIndex, seen_key
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 
-_KEY_DIGESTS_DETAIL = "inventory"
-"""The name of the detail that stores the digests of all listed keys."""
-_MISSING_TIMES_DETAIL = "listing"
-"""The name of the detail that stores when checks found the same set of keys missing."""
 _MIN_TIME_BETWEEN_LISTINGS = timedelta(minutes=5)
-"""The shortest distance between two of those stored times."""
+"""The shortest distance between two of the `MissingTimes`."""
 _MAX_LISTING_TIMES = 13
 """How many times are kept: an hour's worth, which is as far back as counts are read."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredKeyDigests:
-    """The token keys that one check listed while it was connected to all HSMs, each as a short digest."""
+def tells_age_of(listing: StoredKeyDigests, key: ReportedKey, now: datetime) -> bool:
+    """Return whether a listing has the key, or is so recent that a key which it lacks is new.
 
-    at: datetime
-    """When the check began."""
-    users: frozenset[str]
-    """The crypto users who listed the keys."""
-    hsms: frozenset[str]
-    """The HSMs that were ACTIVE then."""
-    complete: frozenset[str]
-    """The keys that all of these HSMs have or had."""
-    others: Mapping[str, datetime | None]
-    """The other keys, with the time after which they were made, if it is known."""
-    members: frozenset[str] = frozenset()
-    """The HSMs that were listed, DEGRADED ones too."""
-    handles: frozenset[int] = frozenset()
-    """The token keys that were the same on all of them, as audit logs name them."""
-    user_names: frozenset[str] = frozenset()
-    """The users that were the same on all of them."""
-
-    def tells_age_of(self, key: ReportedKey, now: datetime) -> bool:
-        """Return whether this listing has the key, or is so recent that a key which it lacks is new.
-
-        A key counts as new for 15 minutes (`SETTLED`).
-        """
-        digest = _digest(key)
-        return digest in self.complete or digest in self.others or now - self.at < SETTLED
-
-    def to_details(self) -> object:
-        """Return the JSON values that are stored."""
-        return json_value(
-            {
-                "at": self.at,
-                "users": sorted(self.users),
-                "hsms": sorted(self.hsms),
-                "complete": " ".join(sorted(self.complete)),
-                "others": self.others,
-                "members": sorted(self.members),
-                "handles": " ".join(f"{handle:x}" for handle in sorted(self.handles)),
-                "user_names": sorted(self.user_names),
-            }
-        )
-
-    @classmethod
-    def from_details(cls, details: object) -> StoredKeyDigests | None:
-        """Return the listing that was stored; None if the details are no listing."""
-        try:
-            return read_as(cls, details, _FORM)
-        except ValueError:
-            return None
-
-
-def _split_digests(text: str) -> frozenset[str]:
-    return frozenset(text.split())
-
-
-def _split_handles(text: str) -> frozenset[int]:
-    return frozenset(map(handle_of, text.split()))
-
-
-_FORM = StoredForm(StoredKeyDigests, types={"complete": _split_digests, "handles": _split_handles})
+    A key counts as new for 15 minutes (`SETTLED`).
+    """
+    digest = _digest(key)
+    return digest in listing.complete or digest in listing.others or now - listing.at < SETTLED
 
 
 def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests | None:
@@ -141,33 +80,26 @@ def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests 
     )
 
 
-def listing_details(evidence: ClusterEvidence, began: datetime, now: datetime) -> dict[str, object]:
-    """Return the details to store, from which the next check tells a key's age and how long it has been missing.
+def with_listing(observation: Observation, evidence: ClusterEvidence, began: datetime, now: datetime) -> Observation:
+    """Add the notes from which the next check tells a key's age and how long it has been missing.
 
-    `_KEY_DIGESTS_DETAIL` has the result of `key_digests`, if there is one.
-
-    `_MISSING_TIMES_DETAIL` is `{"keys": digest, "times": [...]}`. The digest stands for the set of overdue keys, and
-    the times are those at which checks found exactly that set. `evidence.listed_at` has the earlier times, as returned
-    by `earlier_listing_times`. `now` is added if there are overdue keys, unless the last time is under five minutes
-    old.
+    `evidence.listed_at` has the times at which earlier checks found the same keys overdue, as returned by
+    `earlier_listing_times`. `now` is added if there are overdue keys, unless the last time is under five minutes old.
     """
     if evidence.keys is None:
-        return {}
+        return observation
     times = evidence.listed_at
     if evidence.overdue_keys and (not times or now - times[-1] >= _MIN_TIME_BETWEEN_LISTINGS):
         times = (*times, now)[-_MAX_LISTING_TIMES:]
-    details = {_MISSING_TIMES_DETAIL: json_value({"keys": _missing_digest(evidence), "times": times})}
-    if listing := key_digests(evidence, began):
-        details[_KEY_DIGESTS_DETAIL] = listing.to_details()
-    return details
+    observation = MISSING_TIMES.added_to(observation, MissingTimes(keys=_missing_digest(evidence), times=times))
+    listing = key_digests(evidence, began)
+    return KEY_DIGESTS.added_to(observation, listing) if listing else observation
 
 
 def earlier_listing_times(evidence: ClusterEvidence, memory: Memory) -> tuple[datetime, ...]:
     """Return the times at which earlier checks found exactly these keys missing, with no other result between."""
-    match _last_details(memory, _MISSING_TIMES_DETAIL, evidence):
-        case {"keys": digest, "times": [*times]} if digest == _missing_digest(evidence):
-            return tuple(map(datetime.fromisoformat, times))
-    return ()
+    missing = _last_note(memory, MISSING_TIMES, evidence)
+    return missing.times if missing and missing.keys == _missing_digest(evidence) else ()
 
 
 def key_ages(
@@ -214,7 +146,7 @@ def key_ages(
 
 def last_key_digests(evidence: ClusterEvidence, memory: Memory) -> StoredKeyDigests | None:
     """Return the keys that the previous check listed, if that is known."""
-    return StoredKeyDigests.from_details(_last_details(memory, _KEY_DIGESTS_DETAIL, evidence))
+    return _last_note(memory, KEY_DIGESTS, evidence)
 
 
 def _has_lasted(finding: StoredFinding, now: datetime | None) -> bool:
@@ -223,15 +155,16 @@ def _has_lasted(finding: StoredFinding, now: datetime | None) -> bool:
     return bool(now and stored and stored.since and now - stored.since >= SETTLED)
 
 
-def _last_details(memory: Memory, name: str, evidence: ClusterEvidence) -> object:
-    """Return the detail `name` of the newest observation that has it; None if there is none.
+def _last_note[T](memory: Memory, note: Note[T], evidence: ClusterEvidence) -> T | None:
+    """Return the newest value; None if there is none or it cannot be read, which leaves the ages of keys unknown.
 
     An observation that covers the same crypto users is preferred, because a colleague may check as other users.
     """
-    observations = [observation for observation in reversed(memory.observations) if name in observation.details]
+    observations = list(filter(note.is_in, memory.observations))
     wanted_subjects = set(map(keys_of, evidence.as_users))
     by_same_users = [observation for observation in observations if wanted_subjects <= observation.scope.subjects]
-    return next((observation.details[name] for observation in by_same_users or observations), None)
+    value = note.newest(by_same_users or observations)
+    return None if isinstance(value, Unreadable) else value
 
 
 def _missing_digest(evidence: ClusterEvidence) -> str:

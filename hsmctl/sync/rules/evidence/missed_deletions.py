@@ -6,36 +6,26 @@ No deletion counts while another listed key is gone without a logged deletion.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
 from datetime import datetime
 from itertools import pairwise
 
 from hsmctl.aws.metrics import Sample
-from hsmctl.base.typed_json import read_as
 from hsmctl.cluster.rules.audit_log import CREATES, SUCCESS, TOMBSTONE, AuditEntry
+from hsmctl.state.rules.note_values import MissedDeletions
+from hsmctl.state.rules.notes import MISSED_DELETIONS
 from hsmctl.state.rules.observation import Observation
 from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE
 
-MISSED_DELETIONS = "missed_deletions"
-"""The detail of a check that has them, by HSM id."""
 _DELETES = {TOMBSTONE, "CN_DELETE_USER"}
 _CREATES = {*CREATES, "CN_CREATE_USER", "CN_CREATE_CO"}
 
 
-@dataclass(frozen=True, kw_only=True)
-class MissedDeletions:
-    """When the keys and users were deleted."""
-
-    keys: tuple[datetime, ...] = ()
-    users: tuple[datetime, ...] = ()
-
-
 def stored_deletions(observations: Sequence[Observation], hsm_id: str) -> MissedDeletions:
-    """Return what the newest listing of keys has found for this HSM."""
+    """Return what the newest listing of keys has found for this HSM. An unreadable note explains no surplus."""
     listing = next((check for check in reversed(observations) if check.has_checked_keys), None)
-    stored = listing.details.get(MISSED_DELETIONS) if listing else None
+    stored = MISSED_DELETIONS.read(listing) if listing else None
     if isinstance(stored, dict) and hsm_id in stored:
-        return read_as(MissedDeletions, stored[hsm_id])
+        return stored[hsm_id]
     return MissedDeletions()
 
 

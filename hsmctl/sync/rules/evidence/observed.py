@@ -15,6 +15,7 @@ from datetime import datetime
 
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.user import FULL, UserDefect
+from hsmctl.state.rules.notes import BARRED_OWNERS, UNLISTED_OWNERS
 from hsmctl.state.rules.observation import (
     COUNTED_KEYS,
     UNATTRIBUTED_KEYS,
@@ -45,7 +46,6 @@ from hsmctl.sync.rules.evidence.host_results import failed_hosts
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.evidence.sightings import key_sightings, seen_key, with_problem_ids
 from hsmctl.sync.rules.evidence.stored_findings import to_details
-from hsmctl.sync.rules.evidence.unlisted_owners import BARRED_OWNERS, UNLISTED_OWNERS
 from hsmctl.sync.rules.listing.key_scope import UnlistedReason
 from hsmctl.token.rules.key import ObjectClass
 
@@ -85,7 +85,7 @@ def as_sync_check(observation: Observation, report: CoverageReport, earlier: Seq
     only a verdict. `COUNTED_KEYS` marks a check that compared all keys by count alone, as the settings allow
     (`are_counts_enough`).
 
-    `unlisted_users` are the crypto users who may have keys that were not listed. The detail `UNLISTED_OWNERS` also has
+    `unlisted_users` are the crypto users who may have keys that were not listed. The note `UNLISTED_OWNERS` also has
     those for whom AWS's count leaves no keys.
     """
     evidence = report.evidence
@@ -105,11 +105,10 @@ def as_sync_check(observation: Observation, report: CoverageReport, earlier: Seq
     if evidence.are_counts_enough and evidence.reaches_all:
         subjects.add(COUNTED_KEYS)
         unlisted_users = evidence.unlisted_owners
-    details = dict(observation.details)
     if evidence.keys is not None and evidence.unlisted_owners:
-        details[UNLISTED_OWNERS] = list(evidence.unlisted_owners)
+        observation = UNLISTED_OWNERS.added_to(observation, evidence.unlisted_owners)
         if evidence.barred_owners:
-            details[BARRED_OWNERS] = list(evidence.barred_owners)
+            observation = BARRED_OWNERS.added_to(observation, evidence.barred_owners)
     # The findings behind the verdict that are not stored otherwise. Left out are those about counts, which `status`
     # reads itself, and those about an earlier problem whose key or user is no longer listed (GONE).
     check_failures = [
@@ -131,7 +130,6 @@ def as_sync_check(observation: Observation, report: CoverageReport, earlier: Seq
         verdict=report.verdict,
         says=report.summary,
         unlisted_users=unlisted_users,
-        details=details,
     )
 
 

@@ -18,7 +18,7 @@ from hsmctl.base.text_format import list_names, printable, short_label
 from hsmctl.host.rules.user import UserDefect
 from hsmctl.state.rules.dismissal_names import advised_name
 from hsmctl.state.rules.lost_keys import ExpectedBy, lost_key_of, source_of
-from hsmctl.state.rules.observation import Observation
+from hsmctl.state.rules.observation import CLOCKS_APART, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     GONE,
@@ -37,7 +37,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT, find_unlabelled
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.evidence.observed import is_about_anchor, is_cluster_problem
-from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, LOG_DELAY, gone_value_holders
+from hsmctl.sync.rules.evidence.sightings import LOG_DELAY, gone_value_holders
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 
 _EFFECT_OF_LOSS = "Applications that need it fail. It can be restored only while a backup has it."

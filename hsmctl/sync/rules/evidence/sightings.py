@@ -20,14 +20,12 @@ from hsmctl.cluster.rules.audit_log import CREATES, INSERT, SUCCESS, TOMBSTONE, 
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
-from hsmctl.state.rules.observation import Observation, SeenKey, Sighting, StoredFinding, Subject, keys_of
+from hsmctl.state.rules.observation import CLOCKS_APART, Observation, SeenKey, Sighting, StoredFinding, Subject, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, handle_of
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED
 from hsmctl.token.rules.key import ObjectClass, text
 
-CLOCKS_APART = timedelta(minutes=10)
-"""How far before and after a check the logs are searched, since its machine's clock may have been wrong."""
 LOG_DELAY = timedelta(minutes=15)
 """After this time a deletion is expected in the audit logs."""
 _CREATES = {*CREATES, "CN_CREATE_USER", "CN_CREATE_CO"}

@@ -12,14 +12,9 @@ from collections.abc import Collection, Sequence
 from datetime import datetime
 
 from hsmctl.base.text_format import list_names, printable
+from hsmctl.state.rules.notes import BARRED_OWNERS, UNLISTED_OWNERS
 from hsmctl.state.rules.observation import RECENT, Method, Observation, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
-
-UNLISTED_OWNERS = "unlisted_owners"
-"""The key in `Observation.details` of the names of all crypto users whose keys were not listed. The field
-`Observation.unlisted_users` can have fewer: it leaves users out if the listed keys add up to AWS's count."""
-BARRED_OWNERS = "barred_owners"
-"""The key of those among them whose password would not help, because they have MFA or are retired."""
 
 
 def last_unlisted_owners(observations: Sequence[Observation], now: datetime) -> tuple[str, ...] | None:
@@ -47,16 +42,16 @@ def last_unlisted_owners(observations: Sequence[Observation], now: datetime) -> 
         else:
             owners = set()
         owners.update(check.unlisted_users)
-        if isinstance(stored_owners := check.details.get(UNLISTED_OWNERS), list):
-            owners.update(map(str, stored_owners))
+        if isinstance(stored_owners := UNLISTED_OWNERS.read(check), tuple):
+            owners.update(stored_owners)
     return tuple(sorted(owners))
 
 
 def last_barred_owners(observations: Sequence[Observation]) -> tuple[str, ...]:
     """Return the users with MFA and the retired ones, as the last check that has left owners unlisted saw them."""
-    details = next((check.details for check in reversed(observations) if UNLISTED_OWNERS in check.details), {})
-    owners = details.get(BARRED_OWNERS)
-    return tuple(map(str, owners)) if isinstance(owners, list) else ()
+    check = next(filter(UNLISTED_OWNERS.is_in, reversed(observations)), None)
+    owners = BARRED_OWNERS.read(check) if check else None
+    return owners if isinstance(owners, tuple) else ()
 
 
 def hsms_that_missed_keys(problems: Sequence[OpenProblem]) -> set[str]:

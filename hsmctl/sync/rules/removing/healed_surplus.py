@@ -9,19 +9,13 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.aws.metrics import Sample, Samples
-from hsmctl.state.rules.observation import NEVER, Observation, Scope
-from hsmctl.state.rules.open_problems import LAST_COUNTS, OpenProblem
+from hsmctl.state.rules.notes import HIDDEN_SURPLUS
+from hsmctl.state.rules.observation import NEVER, Observation
+from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.state.rules.roster import Roster
 from hsmctl.sync.rules.removing.decision import LeavingHsm
 from hsmctl.sync.rules.removing.last_counts import STAMP_LEAD, CountsOverTime, noted_counts
 from hsmctl.sync.rules.removing.surplus import open_surpluses
-
-_HIDDEN_SURPLUS_PREFIX = f"{LAST_COUNTS}beside a missing key:"
-"""With an HSM's id, the name of a stored note: that HSM had more keys than the others while a listed key was missing.
-
-If it lacks one key and has another alone, its count equals theirs. So equal counts do not show that it has healed.
-The name begins with `LAST_COUNTS`, because the history keeps such notes for ever.
-"""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,11 +44,11 @@ def hidden_surplus_notes(hsms: Iterable[LeavingHsm], found_ids: Collection[str])
         findings = (problem.finding for problem in decision.problems)
         is_key_missing = any(finding.key and finding.is_partial and not finding.is_new for finding in findings)
         if has_surplus and is_key_missing and not _may_be_hidden(hsm.hsm_id, decision.observations):
-            yield Observation(at=decision.now, scope=Scope(), details={_HIDDEN_SURPLUS_PREFIX + hsm.hsm_id: True})
+            yield HIDDEN_SURPLUS.observation(value=True, now=decision.now, about=hsm.hsm_id)
 
 
 def _may_be_hidden(hsm_id: str, observations: Sequence[Observation]) -> bool:
-    return any(_HIDDEN_SURPLUS_PREFIX + hsm_id in note.details for note in observations)
+    return any(HIDDEN_SURPLUS.is_in(observation, hsm_id) for observation in observations)
 
 
 def may_have_healed(surplus: OpenProblem, roster: Roster, observations: Sequence[Observation]) -> bool:

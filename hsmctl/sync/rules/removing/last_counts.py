@@ -16,8 +16,10 @@ from itertools import pairwise, product
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.conveniences import ORDINARY
 from hsmctl.cluster.rules.count_gaps import FRESH
-from hsmctl.state.rules.observation import NEVER, Observation, Scope
-from hsmctl.state.rules.open_problems import LAST_COUNTS, OpenProblem
+from hsmctl.state.rules.note_values import LastCounts
+from hsmctl.state.rules.notes import LAST_COUNTS
+from hsmctl.state.rules.observation import NEVER, Observation
+from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.removing.unlisted_counts import UnlistedCounts, compare_unlisted
 
 _MINUTE = timedelta(minutes=1)
@@ -156,29 +158,8 @@ def _before_batch(moment: datetime, changes: Sequence[datetime]) -> datetime:
     return moment
 
 
-@dataclass(frozen=True, kw_only=True)
-class LastCounts:
-    """How a silent HSM's last counts compared with those of the others."""
-
-    own_keys: float | None = None
-    """The HSM's last key count."""
-    extra_keys: int = 0
-    extra_users: int = 0
-    deleted_keys: int = 0
-    """How many further keys it had counted, which known deletions explained."""
-    deleted_users: int = 0
-    is_at_risk: bool = False
-    """Whether a key or user that it lacked hides a surplus."""
-
-    def observation(self, hsm_id: str, now: datetime) -> Observation:
-        """Return the form in which it is stored."""
-        return Observation(at=now, scope=Scope(), details={LAST_COUNTS + hsm_id: dict(vars(self))})
-
-
 def noted_counts(observations: Sequence[Observation], hsm_id: str, since: datetime) -> tuple[LastCounts, datetime]:
     """Return the newest comparison since that time, and when it was made; one without a difference if there is none."""
-    for note in reversed(observations):
-        stored = note.details.get(LAST_COUNTS + hsm_id)
-        if note.at >= since and isinstance(stored, dict):
-            return LastCounts(**{name: stored[name] for name in vars(LastCounts()) if name in stored}), note.at
-    return LastCounts(), NEVER
+    recent = (observation for observation in reversed(observations) if observation.at >= since)
+    noted = ((counts, observation.at) for counts, observation in LAST_COUNTS.readable(recent, hsm_id))
+    return next(noted, (LastCounts(), NEVER))
