@@ -15,7 +15,7 @@ from hsmctl.connection import Service
 from hsmctl.kms.rules.key import KmsKey
 from hsmctl.kms.rules.key_list import expiries_after_listing
 from hsmctl.state.remember import remember
-from hsmctl.state.rules.kms_expiries import expiries_observation, stored_expiries
+from hsmctl.state.rules.kms_expiries import are_expiries_unreadable, expiries_observation, stored_expiries
 from hsmctl.state.rules.note_values import MaterialExpiry
 
 _logger = logging.getLogger(__name__)
@@ -37,15 +37,19 @@ class ExpiryNotes(Service):
                 )
             return expiries
 
-        self._update(change)
+        self._update(change, is_listing=False)
 
     def note_listing(
         self, keys: Sequence[KmsKey], unread_ids: Collection[str], imports: Sequence[Mapping[str, Any]]
     ) -> None:
         """Note a listing of all keys of the region; `imports` are the journal's records of past imports."""
-        self._update(lambda known: expiries_after_listing(known, keys, unread_ids, imports, self.clock.now()))
+        self._update(
+            lambda known: expiries_after_listing(known, keys, unread_ids, imports, self.clock.now()),
+            is_listing=True,
+        )
 
-    def _update(self, change: Callable[[_Expiries], _Expiries]) -> None:
+    def _update(self, change: Callable[[_Expiries], _Expiries], *, is_listing: bool) -> None:
+        """Store the changed expiries. Only a listing replaces an unreadable list: an import knows just one key."""
         history = self.connection.history
         now = self.clock.now()
         try:
@@ -63,7 +67,10 @@ class ExpiryNotes(Service):
             cluster_id = expiry.source_cluster if expiry.source_cluster in current else clusters[0].cluster_id
             current[cluster_id].append(replace(expiry, is_dismissed=_occasion(expiry) in dismissed))
         for cluster_id, expiries in current.items():
-            if tuple(expiries) != stored[cluster_id]:
+            is_due = tuple(expiries) != stored[cluster_id]
+            if are_expiries_unreadable(memories[cluster_id].observations):
+                is_due = is_listing
+            if is_due:
                 remember(history, cluster_id, memories[cluster_id], [expiries_observation(expiries, now)])
 
 

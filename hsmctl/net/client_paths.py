@@ -34,7 +34,8 @@ class ClientPathReader(Service):
         """Return, for each client of the cluster, whether it can reach each HSM.
 
         The result is empty if there is no client, or neither an HSM nor a new zone. All paths of a client without a
-        `source` are unknown. A stored probe that failed marks its path as blocked, whatever the configuration says.
+        `source` are unknown. A stored probe that failed marks its path as blocked, whatever the configuration says;
+        as unknown if its result cannot be read.
 
         A new zone is checked with a placeholder HSM in its subnet, whose HSM id is the subnet's id.
 
@@ -50,7 +51,8 @@ class ClientPathReader(Service):
         clients = {entry.name: parse_client_source(entry.source, entry.name) for entry in entries if entry.source}
         pairs, unknown_path = self._explain(replace(cluster, hsms=targets), tuple(clients.values()))
         memory = recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
-        failed_probes = [probe for probe in past_probes(memory.observations) if probe.verdict is NetVerdict.BLOCKED]
+        probes = past_probes(memory.observations)
+        failed_probes = [probe for probe in probes if probe.verdict is NetVerdict.BLOCKED or probe.is_unreadable]
         roster = with_noted_rosters(self.connection.rosters.of(cluster), memory.observations)
         successors = inherited_failures(failed_probes, roster, cluster)
         paths = []
@@ -162,4 +164,4 @@ def _obstacle(pairs: Sequence[PairResult]) -> PathToHsm | None:
 
 def _path_from_failed_probe(probe: PastProbe) -> PathToHsm:
     why = f"the last connection test to {probe.hsm_id} failed: {probe.why}"
-    return PathToHsm(NetVerdict.BLOCKED, why, is_from_memory=True)
+    return PathToHsm(probe.verdict, why, has_failed=probe.is_unreadable, is_from_memory=True)

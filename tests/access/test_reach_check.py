@@ -9,7 +9,7 @@ from support.command_run import hsmctl
 from support.model.team import FIRST_HOST, SECOND_HOST, Member, working_team
 from support.model.timeline import HOUR, MINUTE
 from support.net.probing_host import ProbingHost
-from support.state.remembered import keep
+from support.state.remembered import damaged, keep
 from support.world import CLUSTER, HSMS, NOW, ZONES, SilentNetwork
 from support.world_faults import FAULTS, healthy
 
@@ -25,6 +25,7 @@ from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.last_path import ClientPath, PathToHsm, no_client_cut_off, with_connections
 from hsmctl.net.rules.past_probe import PastProbe
+from hsmctl.state.rules.notes import PROBE
 
 REACHED, OTHER, BLOCKED = HSMS
 SMALL = "--allow-outage test --allow-single-az test"
@@ -115,6 +116,35 @@ def test_a_failed_connection_test_counts_for_a_client_without_a_source(world):
     )
     keep(world, probe.to_observation())
     assert "app1 would reach no HSM" in planned(world, line).out
+
+
+@pytest.mark.parametrize("has_source", [True, False])
+@pytest.mark.parametrize("damage", ["shape", "verdict"])
+def test_an_unreadable_failed_test_refuses_until_it_is_repeated(damage, has_source):
+    world = healthy()
+    if not has_source:
+        world.source = ""
+    world.prober = ProbingHost()
+    for hsm in world.plane.held[CLUSTER].hsms[1:]:
+        probe = PastProbe(
+            client="app1", hsm_id=hsm.hsm_id, address=hsm.address, at=NOW, verdict=NetVerdict.BLOCKED, answer="", why=""
+        ).to_observation()
+        with_new_verdict = replace(probe, details={**probe.details, "verdict": "throttled"})
+        keep(world, damaged(probe, PROBE) if damage == "shape" else with_new_verdict)
+    line = f"hsm remove {REACHED} {SMALL}"
+    refused = planned(world, line).out
+    assert "cannot check that app1 will still reach an HSM" in refused
+    assert "its stored result cannot be read" in refused
+    assert "net probe" in refused
+    world.prober.answer = ProbeAnswer.OPEN_TLS_SERVER
+    assert hsmctl(world, "net", "probe", "--client", "app1", context=world.context).code == ExitCode.OK
+    assert planned(world, line).code == ExitCode.OK
+
+
+def test_a_connection_overrules_an_unreadable_test():
+    unreadable = PathToHsm(NetVerdict.UNKNOWN, has_failed=True, is_from_memory=True)
+    path = ClientPath(client="app1", ways={OTHER: unreadable}, blocked_zones={})
+    assert with_connections(path, {OTHER: PathToHsm(NetVerdict.REACHABLE)}).ways[OTHER].is_open
 
 
 def test_a_failed_connection_test_counts_for_the_successor_of_its_hsm(world, tmp_path):

@@ -13,12 +13,14 @@ from support.command_run import hsmctl
 from support.key.key_token import HeldTokens
 from support.kms.kms_world import KmsWorld
 from support.state.memory_history import MemoryHistory
+from support.state.remembered import damage
 from support.world import NOW, MemoryJournal
 
 from hsmctl.kms.rules.key import KmsKey
 from hsmctl.kms.rules.key_list import expiries_after_listing
 from hsmctl.lab.aws.protocol import AwsError
 from hsmctl.state.rules.note_values import MaterialExpiry
+from hsmctl.state.rules.notes import KMS_EXPIRIES
 from hsmctl.token.rules.key import KeyKind, KeySpec
 from hsmctl.token.rules.mechanism import Mechanism
 
@@ -190,6 +192,25 @@ def test_a_listing_tells_status_of_material_that_others_have_imported(expiring):
     assert expiry_problems(expiring) == []
     expiring.run("kms key list", 1)
     assert expiry_problems(expiring) == ["warning"]
+
+
+def test_unreadable_expiries_are_unknown_until_a_listing(expiring, token):
+    damage(expiring.history, KMS_EXPIRIES)
+    generate(token, "beside-unreadable")
+    expiring.run("kms key import --from beside-unreadable --alias later --expires 90d")
+    status = expiring.run("status", 1).out
+    assert "expiry dates of imported key material cannot be read" in status
+    assert "kms key list" in status
+    expiring.run("kms key list", 1)
+    assert expiry_problems(expiring) == ["warning"]
+
+
+def test_a_listing_without_expiries_replaces_unreadable_ones(expiring):
+    key_id = expiring.client.describe_key(KeyId="alias/soon")["KeyMetadata"]["KeyId"]
+    expiring.client.schedule_key_deletion(KeyId=key_id, PendingWindowInDays=7)
+    damage(expiring.history, KMS_EXPIRIES)
+    expiring.run("kms key list")
+    assert "cannot be read" not in expiring.run("status", 1).out
 
 
 def test_a_dismissed_expiry_stays_dismissed_after_a_listing(expiring):

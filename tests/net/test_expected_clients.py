@@ -6,10 +6,12 @@ import pytest
 from support.command_run import hsmctl
 from support.net.connectivity import scenario
 from support.net.network_world import SnapshotNetwork, cluster_of
-from support.world import FakePlane, World, lab_context
+from support.state.remembered import damage
+from support.world import NOW, FakePlane, World, lab_context
 
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
-from hsmctl.state.host_targets import remember_targets
+from hsmctl.state.host_targets import recall_targets, remember_targets
+from hsmctl.state.rules.notes import HOST_TARGETS, HOSTS_OF
 
 OTHER = "cluster-c2c3c4c5c6c"
 
@@ -30,3 +32,11 @@ def test_the_host_of_another_cluster(listed_hosts, is_named):
     explained = hsmctl(world, "net", "explain", cluster.cluster_id, context=context)
     assert explained.code == 0
     assert (f"not checked: app2 serves {OTHER}" in explained.err) is is_named
+
+
+def test_a_host_with_unreadable_targets_is_not_known_to_serve_any_cluster():
+    history = World().history
+    remember_targets(history, "prod", NOW, "app2", ["10.9.9.9"])
+    assert recall_targets(history, "prod", NOW) == {"app2": {"10.9.9.9"}}
+    damage(history, HOST_TARGETS, cluster_id=HOSTS_OF + "prod")
+    assert recall_targets(history, "prod", NOW) == {}

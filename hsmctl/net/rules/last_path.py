@@ -100,7 +100,8 @@ def with_connections(path: ClientPath, connections: Mapping[str, PathToHsm]) -> 
     for hsm_id, way in path.ways.items():
         connection = connections.get(hsm_id, way)
         is_blocked_by_aws = way.is_blocked and not way.is_from_memory and not is_source_wrong
-        is_read_due = way.has_failed and connection.is_open  # the source can have more than this host
+        # The source can have more than this host.
+        is_read_due = way.has_failed and not way.is_from_memory and connection.is_open
         if is_blocked_by_aws or is_read_due or connection.verdict is NetVerdict.UNKNOWN:
             ways[hsm_id] = way
         else:

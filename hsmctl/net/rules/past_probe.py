@@ -42,6 +42,8 @@ class PastProbe:
     answer: str
     """A value of `ProbeAnswer`; empty if the HSM could not be tested."""
     why: str
+    is_unreadable: bool = False
+    """Whether it has failed, and the rest of its stored result cannot be read."""
 
     @property
     def subject(self) -> Subject:
@@ -96,8 +98,10 @@ def past_probes(observations: Sequence[Observation], unhealthy_ids: Collection[s
 
 
 def _stored_probe(observation: Observation) -> PastProbe | None:
-    """Return the probe that an observation has."""
+    """Return the probe in an observation. An unreadable one is unknown if its finding shows that it has failed."""
     stored = PROBE.read(observation)
+    if stored is None:
+        return None
     if isinstance(stored, StoredProbe) and stored.verdict in NetVerdict:
         return PastProbe(
             client=stored.client,
@@ -108,6 +112,18 @@ def _stored_probe(observation: Observation) -> PastProbe | None:
             answer=stored.answer,
             why=stored.why,
         )
+    for finding in observation.findings:
+        for hsm_id in finding.hsms:
+            return PastProbe(
+                client=finding.name,
+                hsm_id=hsm_id,
+                address=finding.subject.name.removeprefix(f"{finding.name} "),
+                at=observation.at,
+                verdict=NetVerdict.UNKNOWN,
+                answer="",
+                why="its stored result cannot be read",
+                is_unreadable=True,
+            )
     return None
 
 

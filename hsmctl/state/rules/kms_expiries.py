@@ -8,7 +8,7 @@ from datetime import datetime
 
 from hsmctl.base.command import Blank, Command
 from hsmctl.state.rules.note_values import MaterialExpiries, MaterialExpiry
-from hsmctl.state.rules.notes import KMS_EXPIRIES
+from hsmctl.state.rules.notes import KMS_EXPIRIES, Unreadable
 from hsmctl.state.rules.observation import Observation
 
 
@@ -27,6 +27,11 @@ def stored_expiries(observations: Iterable[Observation]) -> tuple[MaterialExpiry
     """Return the newest list that can be read. `observations` must be sorted oldest first."""
     lists = [expiries.keys for expiries, _ in KMS_EXPIRIES.readable(observations)]
     return lists[-1] if lists else ()
+
+
+def are_expiries_unreadable(observations: Iterable[Observation]) -> bool:
+    """Return whether the newest list cannot be read, so that it is unknown what expires."""
+    return isinstance(KMS_EXPIRIES.newest(observations), Unreadable)
 
 
 def noted_at(observations: Iterable[Observation]) -> datetime | None:

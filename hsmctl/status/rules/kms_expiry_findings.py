@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from hsmctl.base.command import Command
 from hsmctl.base.fix import Fix
-from hsmctl.state.rules.kms_expiries import noted_at, reimport_command, stored_expiries
+from hsmctl.state.rules.kms_expiries import are_expiries_unreadable, noted_at, reimport_command, stored_expiries
 from hsmctl.state.rules.note_values import MaterialExpiry
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
@@ -12,6 +12,18 @@ from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, 
 
 def judge_imported_material(facts: Facts) -> Iterator[Problem]:
     """Yield a warning for material that expires soon, and a critical problem for material that has expired."""
+    if are_expiries_unreadable(facts.observations):
+        yield Problem(
+            topic=StatusTopic.KMS,
+            severity=StatusSeverity.UNKNOWN,
+            cause=Cause.UNREAD,
+            brief="expiries unknown",
+            says="the stored expiry dates of imported key material cannot be read",
+            about="imported key material",
+            remedy=Remedy(
+                suggestion=Fix(says="read them again from KMS", command=Command("kms key list", cluster=None))
+            ),
+        )
     for expiry in stored_expiries(facts.observations):
         if not expiry.is_due(facts.at):
             continue

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
+from typing import NamedTuple
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
@@ -21,11 +22,11 @@ from hsmctl.cluster.rules.log_search import LogSearch, key_and_user_searches
 from hsmctl.connection import Service
 from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, ExpectedBy, dismissed_keys, lost_key_of, may_be_same
 from hsmctl.state.rules.note_values import Absence, KeyCheck, OwnedKeys
-from hsmctl.state.rules.notes import OWNED_KEYS
+from hsmctl.state.rules.notes import OWNED_KEYS, Unreadable
 from hsmctl.state.rules.observation import CLOCKS_APART, Memory, Observation, SeenKey, Sighting, StoredFinding
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence import gone_keys as rules
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, format_minute
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, SyncFinding, format_minute
 from hsmctl.sync.rules.evidence.key_events import handle_of
 from hsmctl.sync.rules.evidence.sightings import KeyIndex
 
@@ -35,6 +36,17 @@ _MOST_OTHER_DELETIONS = 5_000
 """How many deletions are fetched beyond the number of gone keys."""
 _MOST_SEARCHED_KEYS = 280
 """So many keys take ten searches of a large log."""
+
+
+class FollowedKeys(NamedTuple):
+    """What has become of the keys of the last listing."""
+
+    observation: Observation
+    """The check's observation, with the keys that are lost or back."""
+    gone_names: tuple[str, ...] = ()
+    """The keys that are gone, but not known to be lost."""
+    unseen: tuple[SyncFinding, ...] = ()
+    """Why the check cannot tell."""
 
 
 class GoneKeys(Service):
@@ -47,10 +59,10 @@ class GoneKeys(Service):
         memory: Memory,
         began: datetime,
         deadline: float | None,
-    ) -> tuple[Observation, tuple[str, ...]]:
-        """Return the observation with the keys that are lost or back, and the names of the keys that are only gone."""
+    ) -> FollowedKeys:
+        """Compare the listed keys with those of the last listing."""
         if evidence.keys is None or not evidence.reaches_all:
-            return observation, ()
+            return FollowedKeys(observation)
         open_findings = [problem.finding for problem in unclosed_problems(memory.observations)]
         if earlier_losses := [finding for finding in open_findings if finding.cause == ExpectedBy.LISTING]:
             present = rules.PresentKeys(evidence.keys)
@@ -59,6 +71,10 @@ class GoneKeys(Service):
 
         check = KeyCheck(began=began, ended=observation.at, hsms=evidence.member_ids)
         owned = rules.stored_keys(memory, evidence.hsm_type)
+        unseen: tuple[SyncFinding, ...] = ()
+        if isinstance(owned, Unreadable):
+            owned = OwnedKeys(hsm_type=evidence.hsm_type)
+            unseen = (rules.UNREADABLE_LISTING,)
         owners = rules.covered_owners(owned, evidence, observation)
         owned = rules.after_listing(owned, evidence.keys, owners, check)
         reported = KeyIndex(finding.key for finding in open_findings if finding.key)
@@ -73,7 +89,7 @@ class GoneKeys(Service):
         findings = (_loss(absence, key) for absence in losses for key in absence.keys)
         observation = OWNED_KEYS.added_to(observation, owned)
         names = tuple(key.label or key.reference for absence in owned.absences for key in absence.keys)
-        return replace(observation, findings=(*observation.findings, *findings)), names
+        return FollowedKeys(replace(observation, findings=(*observation.findings, *findings)), names, unseen)
 
     def _without_dismissed(self, cluster_id: str, owned: OwnedKeys, memory: Memory) -> OwnedKeys:
         """Forget the gone keys whose loss an operator has accepted already, because a baseline had reported it."""

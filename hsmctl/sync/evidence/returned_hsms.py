@@ -9,7 +9,7 @@ from hsmctl.cluster.past_doubts import PastDoubt, PastDoubts
 from hsmctl.connection import Service
 from hsmctl.sync.rules.advice.left_over import left_overs_of_kept, returned_hsm_ids
 from hsmctl.sync.rules.advice.situation import Situation
-from hsmctl.sync.rules.removing.proof import all_keys_listed_at
+from hsmctl.sync.rules.checking.required_keys import all_keys_listed_at
 
 _UNSEEN_ABSENCE = "was away, and its key counts from before are missing or too old to compare"
 

@@ -39,5 +39,23 @@ def memory_of(*observations):
     return Ok(Memory(observations=observations))
 
 
+def damaged(observation, note, about=""):
+    """The observation with a note in a shape that no release writes."""
+    if not note.name:
+        return replace(observation, details={"shape": {"of": "tomorrow"}})
+    return replace(observation, details={**observation.details, note.name.format(about): {"shape": 2}})
+
+
+def damage(history, note, about="", cluster_id=CLUSTER):
+    """Damage each stored note of that kind."""
+
+    def change(memory):
+        assert any(note.is_in(seen, about) for seen in memory.observations)
+        observations = (damaged(seen, note, about) if note.is_in(seen, about) else seen for seen in memory.observations)
+        return replace(memory, observations=tuple(observations))
+
+    history.change_memory(cluster_id, change)
+
+
 def keep(world, *observations):
     store(world.history, CLUSTER, observations)

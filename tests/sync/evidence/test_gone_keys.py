@@ -9,6 +9,7 @@ from datetime import timedelta
 
 import pytest
 from support.host.memory_clients import ADMIN_PASSWORD, Stored
+from support.state.remembered import damage
 from support.status.scheduled_world import ScheduledWorld
 from support.world import CLUSTER, HSMS, NOW, seed_keys
 
@@ -19,6 +20,7 @@ from hsmctl.cluster.rules.audit_log import TOMBSTONE, AuditEntry
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.note_values import Absence, KeyCheck, OwnedKeys
+from hsmctl.state.rules.notes import KEY_DIGESTS, MISSING_TIMES, OWNED_KEYS, ROSTER
 from hsmctl.sync.rules.evidence.gone_keys import find_losses
 from hsmctl.sync.rules.evidence.sightings import seen_key
 
@@ -79,6 +81,10 @@ class LoggedWorld(ScheduledWorld):
     @property
     def keys_of_cli(self):
         return self.consoles.cluster.keys
+
+    @property
+    def stored_history(self):
+        return self.hsmctl(self.context, folder=self.folder).history
 
     def hold(self, *keys):
         self.consoles.cluster.keys = keys
@@ -477,3 +483,21 @@ def test_a_dismissal_leaves_another_key_with_that_label(world, baseline):
     world.check(after=15 * MINUTE)
     assert world.type("sync dismiss lost-keys --reason retired").code == 0
     assert "dismissed" not in world.check(baseline).out
+
+
+def test_a_check_says_once_that_it_cannot_read_the_earlier_listing(world):
+    damage(world.stored_history, OWNED_KEYS)
+    ran = world.check()
+    assert ran.code == 6
+    assert "Could not check for lost keys" in ran.out
+    assert world.check().code == 0
+    world.lose()
+    world.check()
+    assert LOST in world.check(after=15 * MINUTE).out
+
+
+@pytest.mark.parametrize("note", [KEY_DIGESTS, MISSING_TIMES, ROSTER])
+def test_a_check_replaces_an_unreadable_note(world, note):
+    damage(world.stored_history, note)
+    assert world.check().code == 0
+    assert isinstance(note.newest(world.stored_history.memory(CLUSTER).observations), note.kind)

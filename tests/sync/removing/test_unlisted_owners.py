@@ -17,6 +17,7 @@ from support.answers.situations import (
     miss_counted_key,
     miss_key,
 )
+from support.state.remembered import damaged
 from support.sync.decision import copies_at_risk
 from support.world import CLUSTER, HSMS, NOW
 
@@ -152,6 +153,9 @@ READING = replace(WHOLE_CHECK, scope=Scope(method=Method.READING))
         ([CHECK, replace(READING, scope=replace(READING.scope, subjects=frozenset({keys_of("bob")})))], ()),
         ([replace(WHOLE_CHECK, unlisted_users=("cy",))], ("cy",)),
         ([replace(WHOLE_CHECK, at=NOW - timedelta(days=2))], None),
+        ([damaged(CHECK, UNLISTED_OWNERS)], None),
+        ([damaged(CHECK, UNLISTED_OWNERS), READING], None),
+        ([damaged(CHECK, UNLISTED_OWNERS), WHOLE_CHECK], ()),
     ],
 )
 def test_whose_keys_the_last_check_left_out(observations, owners):

@@ -20,6 +20,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import ClusterSection, config_set_in
 from hsmctl.base.text_format import user_names
 from hsmctl.host.rules.user import KMS_USER
+from hsmctl.state.rules.notes import UNLISTED_OWNERS
 from hsmctl.state.rules.observation import COUNTED_KEYS, NEVER, UNATTRIBUTED_KEYS, Observation, Subject, Topic, keys_of
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
@@ -74,6 +75,13 @@ def last_in_sync(observations: Sequence[Observation], hsm_ids: Collection[str]) 
     passed = (check for check in observations if check.passed and check.has_checked_keys)
     complete = (check for check in passed if Subject(Topic.USERS) in check.scope.subjects)
     return max((check.at for check in complete if {*hsm_ids} <= {*check.scope.hsms}), default=NEVER)
+
+
+def all_keys_listed_at(observations: Sequence[Observation], hsm_id: str) -> datetime:
+    """Return when a check last passed that listed every owner's keys on this HSM; NEVER if none is stored."""
+    listings = (check for check in observations if check.passed and check.key_count and hsm_id in check.scope.hsms)
+    complete = (check for check in listings if not check.unlisted_users and not UNLISTED_OWNERS.is_in(check))
+    return max((check.at for check in complete), default=NEVER)
 
 
 def last_sufficient_check(observations: Sequence[Observation], required: RequiredUsers) -> Observation | None:

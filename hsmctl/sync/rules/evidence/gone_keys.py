@@ -17,9 +17,15 @@ from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
 from hsmctl.state.rules.note_values import Absence, KeyCheck, OwnedKeys, OwnerListing
-from hsmctl.state.rules.notes import OWNED_KEYS
+from hsmctl.state.rules.notes import OWNED_KEYS, Unreadable
 from hsmctl.state.rules.observation import Memory, Observation, SeenKey, Subject, Topic, keys_of
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    ClusterEvidence,
+    EvidenceKind,
+    EvidenceLevel,
+    SyncFinding,
+    SyncSeverity,
+)
 from hsmctl.sync.rules.evidence.key_events import handle_of
 from hsmctl.sync.rules.evidence.sightings import LOG_DELAY, seen_key
 
@@ -32,6 +38,15 @@ _MOST_ABSENCES = 500
 _DELETING_WORDS = ("TOMBSTONE", "DESTROY", "DELETE", "ERASE", "REMOVE")
 _DELETE_QUORUM_TOKEN = "CN_DELETE_TOKEN"  # noqa: S105 - an opcode
 _SESSION_FIELD = "Session Handle"
+UNREADABLE_LISTING = SyncFinding(
+    EvidenceKind.KEY,
+    "earlier listing",
+    "cannot be read",
+    SyncSeverity.UNSEEN,
+    EvidenceLevel.LOGIN,
+    headline="Could not check for lost keys, because the stored listing is unreadable",
+    effect="A key that all HSMs have lost since the last check is not reported. The next check uses this listing.",
+)
 
 
 class PresentKeys:
@@ -75,10 +90,12 @@ def count_keys(absences: Iterable[Absence]) -> int:
     return sum(len(absence.keys) for absence in absences)
 
 
-def stored_keys(memory: Memory, hsm_type: str) -> OwnedKeys:
+def stored_keys(memory: Memory, hsm_type: str) -> OwnedKeys | Unreadable:
     """Return what the last listing has passed on; nothing after a migration, which may change references and logs."""
     stored = OWNED_KEYS.newest(memory.observations)
-    return stored if isinstance(stored, OwnedKeys) and stored.hsm_type == hsm_type else OwnedKeys(hsm_type=hsm_type)
+    if stored is None or (isinstance(stored, OwnedKeys) and stored.hsm_type != hsm_type):
+        return OwnedKeys(hsm_type=hsm_type)
+    return stored
 
 
 def covered_owners(owned: OwnedKeys, evidence: ClusterEvidence, observation: Observation) -> set[str]:

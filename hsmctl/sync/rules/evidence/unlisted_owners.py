@@ -12,7 +12,7 @@ from collections.abc import Collection, Sequence
 from datetime import datetime
 
 from hsmctl.base.text_format import list_names, printable
-from hsmctl.state.rules.notes import BARRED_OWNERS, UNLISTED_OWNERS
+from hsmctl.state.rules.notes import BARRED_OWNERS, UNLISTED_OWNERS, Unreadable
 from hsmctl.state.rules.observation import RECENT, Method, Observation, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 
@@ -20,7 +20,8 @@ from hsmctl.state.rules.open_problems import OpenProblem
 def last_unlisted_owners(observations: Sequence[Observation], now: datetime) -> tuple[str, ...] | None:
     """Return the crypto users whose keys the last check did not list.
 
-    The result is None if no sync check (an observation with a `verdict`) looked at keys in the last day.
+    The result is None if no sync check (an observation with a `verdict`) looked at keys in the last day, or if
+    the users that it has stored cannot be read.
 
     A check of the cluster as a whole stores all unlisted users, so it replaces the earlier result. A check that read
     each HSM separately (`Method.READING`) stores them only if AWS counts more keys than were listed. So it updates the
@@ -33,18 +34,20 @@ def last_unlisted_owners(observations: Sequence[Observation], now: datetime) -> 
     """
     checks = [observation for observation in observations if observation.verdict and observation.has_checked_keys]
     checks = [check for check in checks if now - check.at <= RECENT]
-    if not checks:
-        return None
+    is_known = bool(checks)
     owners: set[str] = set()
     for check in checks:
         if check.scope.method is Method.READING:  # it stores users only if the counts leave keys open
             owners = {owner for owner in owners if keys_of(owner) not in check.scope.subjects}
         else:
             owners = set()
-        owners.update(check.unlisted_users)
-        if isinstance(stored_owners := UNLISTED_OWNERS.read(check), tuple):
-            owners.update(stored_owners)
-    return tuple(sorted(owners))
+            is_known = True
+        stored_owners = UNLISTED_OWNERS.read(check)
+        if isinstance(stored_owners, Unreadable):
+            is_known = False
+        else:
+            owners.update(check.unlisted_users, stored_owners or ())
+    return tuple(sorted(owners)) if is_known else None
 
 
 def last_barred_owners(observations: Sequence[Observation]) -> tuple[str, ...]:

@@ -9,12 +9,13 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.aws.metrics import Sample, Samples
+from hsmctl.state.rules.noted_rosters import is_roster_unreadable
 from hsmctl.state.rules.notes import HIDDEN_SURPLUS
 from hsmctl.state.rules.observation import NEVER, Observation
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.state.rules.roster import Roster
 from hsmctl.sync.rules.removing.decision import LeavingHsm
-from hsmctl.sync.rules.removing.last_counts import STAMP_LEAD, CountsOverTime, noted_counts
+from hsmctl.sync.rules.removing.last_counts import STAMP_LEAD, CountsOverTime, are_counts_unreadable, noted_counts
 from hsmctl.sync.rules.removing.surplus import open_surpluses
 
 
@@ -59,6 +60,8 @@ def may_have_healed(surplus: OpenProblem, roster: Roster, observations: Sequence
     hsm_id = surplus.finding.name
     seen = roster.find(hsm_id)
     if (seen and seen.degraded_at) or _may_be_hidden(hsm_id, observations):
+        return False
+    if are_counts_unreadable(observations, hsm_id, NEVER) or is_roster_unreadable(observations):
         return False
     noted, _ = noted_counts(observations, hsm_id, NEVER)
     return not (noted.extra_keys or noted.extra_users or noted.is_at_risk)

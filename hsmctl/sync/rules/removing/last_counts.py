@@ -17,7 +17,7 @@ from hsmctl.aws.metrics import Samples
 from hsmctl.base.conveniences import ORDINARY
 from hsmctl.cluster.rules.count_gaps import FRESH
 from hsmctl.state.rules.note_values import LastCounts
-from hsmctl.state.rules.notes import LAST_COUNTS
+from hsmctl.state.rules.notes import LAST_COUNTS, Unreadable
 from hsmctl.state.rules.observation import NEVER, Observation
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.removing.unlisted_counts import UnlistedCounts, compare_unlisted
@@ -159,7 +159,16 @@ def _before_batch(moment: datetime, changes: Sequence[datetime]) -> datetime:
 
 
 def noted_counts(observations: Sequence[Observation], hsm_id: str, since: datetime) -> tuple[LastCounts, datetime]:
-    """Return the newest comparison since that time, and when it was made; one without a difference if there is none."""
+    """Return the newest comparison since that time, and when it was made; one without a difference if there is none.
+
+    That rules out a surplus only together with `are_counts_unreadable`.
+    """
     recent = (observation for observation in reversed(observations) if observation.at >= since)
     noted = ((counts, observation.at) for counts, observation in LAST_COUNTS.readable(recent, hsm_id))
     return next(noted, (LastCounts(), NEVER))
+
+
+def are_counts_unreadable(observations: Sequence[Observation], hsm_id: str, since: datetime) -> bool:
+    """Return whether the newest comparison since that time cannot be read, and so may have shown a surplus."""
+    recent = (observation for observation in observations if observation.at >= since)
+    return isinstance(LAST_COUNTS.newest(recent, hsm_id), Unreadable)
