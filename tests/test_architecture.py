@@ -45,6 +45,7 @@ def test_start_up_imports_no_slow_package(arguments: list[str]) -> None:
             "agent/curves.py",
             id="curves",
         ),
+        pytest.param(r"(^|[^A-Za-z_])Note([[].*[]])?[(]", "state/rules/notes.py", id="declarations of notes"),
         # The agent must list keys on hosts that have only the standard library.
         pytest.param(r"len[(].*[)] < 0x80|bytes[(][[].*len[(].*[]][)] [+]", "agent/object_reader.py", id="DER by hand"),
     ],
@@ -90,6 +91,29 @@ def test_inputs_of_steps_and_checks_are_read_through_their_classes() -> None:
             members = statement.body if isinstance(statement, ast.ClassDef) else [statement]
             readers |= {getattr(member, "name", file) for member in members if any(raw_reads(member))}
     assert readers == set(RAW_INPUT_READERS)
+
+
+DETAILS_READERS = {f"hsmctl/state/rules/{name}.py" for name in ("notes", "memory_file", "earlier_releases")}
+FINDINGS = r"(.*[._])?finding|problem\.reading|StoredFinding"
+"""A finding has `details` of its own."""
+
+
+def owners_of_details(tree):
+    """Yields what each `.details` is read from, and what each `details=` is passed to or replaced in."""
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Attribute) and node.attr == "details":
+            yield ast.unparse(node.value)
+        elif isinstance(node, ast.MatchClass) and "details" in node.kwd_attrs:
+            yield ast.unparse(node.cls)
+        elif isinstance(node, ast.Call) and any(keyword.arg == "details" for keyword in node.keywords):
+            yield ast.unparse(node.args[0] if ast.unparse(node.func) == "replace" else node.func)
+
+
+def test_the_details_of_observations_are_touched_only_through_the_notes() -> None:
+    search = ["git", "grep", "-lE", r"[.]details|details=", "hsmctl/*.py", "screens/*.py"]
+    files = subprocess.run(search, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split()
+    owners = ((file, owner) for file in files for owner in owners_of_details(ast.parse((ROOT / file).read_text())))
+    assert {file for file, owner in owners if not re.fullmatch(FINDINGS, owner)} == DETAILS_READERS
 
 
 def test_the_top_level_holds_only_the_agreed_files() -> None:
