@@ -41,9 +41,7 @@ def main() -> None:
     try:
         from hsmctl.app.root import run
 
-        code = run(sys.argv[1:], age=_process_age)
-        gc.freeze()  # skips the garbage collection at exit, which takes a tenth of a second once botocore is loaded
-        sys.exit(code)
+        sys.exit(run(sys.argv[1:], age=_process_age))
     except KeyboardInterrupt:
         # Ctrl-C came while modules were being imported.
         sys.stderr.write("hsmctl: interrupted\n")
@@ -52,6 +50,8 @@ def main() -> None:
         # The reader closed the pipe: end by SIGPIPE, as Unix programs do.
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         os.kill(os.getpid(), signal.SIGPIPE)
+    finally:
+        gc.freeze()  # skips the garbage collection at exit, which takes a tenth of a second once botocore is loaded
 
 
 def defer_imports() -> None:
