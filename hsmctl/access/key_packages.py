@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import override
 
 from hsmctl.access.actions import AccessAction
+from hsmctl.access.key_operations import KeyOperations
 from hsmctl.access.library_start import LibraryStarts
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
@@ -37,17 +38,6 @@ from hsmctl.token.rules.replica import Replica
 
 _RETRY_DOWNLOAD_AFTER_SECONDS = 5.0
 """For how long a failed download is not tried again, so that all hosts of one plan share it."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyOperations:
-    """Whether a client host has what key operations need: a PKCS#11 library, Python and python-pkcs11."""
-
-    host: str
-    possible: bool | None
-    """Null if the host could not be read."""
-    says: str
-    fix: str | None = None
 
 
 class KeyPackages(Service):

@@ -20,7 +20,7 @@ from hsmctl.state.rules.observation import StoredFinding, Topic
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 ALL_TOPICS = tuple(Topic)
 _REPAIRABLE_TOPICS = {

@@ -10,8 +10,8 @@ from hsmctl.app.form_fields import ResultSummary
 from hsmctl.base.command import commands_in
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import count_of_total, list_names, pluralize, short_label, user_names
-from hsmctl.key.commands.inventory import KeyInventory
-from hsmctl.key.commands.lint import KeyLint, LintRow
+from hsmctl.key.commands.inventory_output import KeyInventory
+from hsmctl.key.commands.lint_output import KeyLint, LintRow
 
 
 def inventory_summary(inventory: KeyInventory) -> ResultSummary:

@@ -19,10 +19,10 @@ from hsmctl.key.commands.derive import KeyDerived
 from hsmctl.key.commands.file_output import DataMade, KeyWritten
 from hsmctl.key.commands.generate import KeyMade, coverage_lines
 from hsmctl.key.commands.import_export import ImportedKey
-from hsmctl.key.commands.inventory import KeyInventory
-from hsmctl.key.commands.issue import CertificateWritten
+from hsmctl.key.commands.inventory_output import KeyInventory
+from hsmctl.key.commands.issue_output import CertificateWritten
 from hsmctl.key.commands.key_table import KeyRow
-from hsmctl.key.commands.lint import KeyLint
+from hsmctl.key.commands.lint_output import KeyLint
 from hsmctl.key.commands.sign import SignatureChecked, SignatureMade
 from hsmctl.token.rules.key import MaterialKind, ObjectClass, text
 from hsmctl.token.rules.key_name import name_in_result

@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from functools import partial
+from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.user_inputs import RoleInputs, UserInputs
@@ -21,7 +22,7 @@ from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.playbook import Playbook
 from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.operation import Operation, StepRecord, StepResults, StepState
+from hsmctl.change.rules.operation import StepRecord, StepResults, StepState
 from hsmctl.change.rules.shared_inputs import StepAccess, StepDrill, StepHsm, StepUser
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction, BackupCopyInputs
@@ -39,6 +40,9 @@ from hsmctl.sync.repairing.key_repair import RepairAction
 from hsmctl.token.rules.key import PAIRED, Identity, ObjectClass
 from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import uri_of
+
+if TYPE_CHECKING:
+    from hsmctl.change.rules.operation import Operation
 
 _NO_PRICE = "no known charge"
 _ONLY_HSMS = "only its HSMs are billed"

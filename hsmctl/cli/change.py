@@ -12,7 +12,7 @@ import re
 import sys
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import assert_never
 
@@ -413,24 +413,24 @@ def wait_with_progress[T](session: Session, states: Generator[str, None, T]) -> 
         return value
 
 
-@dataclass
 class _ProgressReporter:
     """Writes the progress of an operation, without repeating the same message too often."""
 
-    session: Session
-    headings: Mapping[int, str] | None
-    operation_id: str = ""
-    _plan: Plan | None = None
-    _row_numbers: Mapping[int, int] = field(default_factory=dict)
-    """The number of each row of the displayed plan, by the number of the row's first step."""
-    _counts_steps: bool = False
-    """Whether steps about single keys are only counted."""
-    _skips_text: bool = False
-    """Whether to skip the next progress message, because the current step is only counted."""
-    _text: str = ""
-    """The last progress message that was shown for the current step."""
-    _shown_at: timedelta = field(default_factory=timedelta)
-    """How long the current step had been running when that message was shown."""
+    def __init__(self, session: Session, headings: Mapping[int, str] | None) -> None:
+        self.session = session
+        self.headings = headings
+        self.operation_id = ""
+        self._plan: Plan | None = None
+        self._row_numbers: Mapping[int, int] = {}
+        """The number of each row of the displayed plan, by the number of the row's first step."""
+        self._counts_steps = False
+        """Whether steps about single keys are only counted."""
+        self._skips_text = False
+        """Whether to skip the next progress message, because the current step is only counted."""
+        self._text = ""
+        """The last progress message that was shown for the current step."""
+        self._shown_at = timedelta()
+        """How long the current step had been running when that message was shown."""
 
     def report_event(self, event: Event) -> None:
         """Print the line for one event of the operation, if it needs one."""

@@ -32,6 +32,7 @@ from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.cli_session_commands import NoSession
 from hsmctl.host.rules.user import Role, check_name
 from hsmctl.initialization.io.activation import CliActivation, no_host_error
+from hsmctl.initialization.rules.options import SECOND_ADMIN
 from hsmctl.initialization.rules.up_steps import FIRST_ADMIN, PlannedUser, UpAction, has_addresses
 from hsmctl.initialization.typed_passwords import TypedPasswords, unsaved_warnings
 from hsmctl.initialization.up_hosts import UpHosts
@@ -40,7 +41,6 @@ from hsmctl.password.passwords import Passwords, new_password, place_uses
 from hsmctl.password.rules.typed_place import TYPED, is_typed
 from hsmctl.state.rules.initialization import ANCHOR
 
-SECOND_ADMIN = "admin2"
 _DIGEST_KEY = b"hsmctl activation"
 _PATH_IN_TEXT = re.compile(r" password in(?:to)? file (/.*)", re.DOTALL)
 

@@ -58,13 +58,14 @@ from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import UNKNOWN, HsmUser, Role, check_name
 from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
-from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs
+from hsmctl.initialization.host_proofs import HostProofs, Proofs
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.new_cluster_settings import NewClusterSettings
 from hsmctl.initialization.remaining_steps import up_steps
 from hsmctl.initialization.rules.host_use import foreign_side_entries, is_newly_installed
+from hsmctl.initialization.rules.options import ALLOW_UNREACHABLE, SWITCH_CLIENT
 from hsmctl.initialization.rules.up_steps import (
     FIRST_ADMIN,
     NOUN,
@@ -79,7 +80,7 @@ from hsmctl.initialization.rules.up_steps import (
     planned_cluster,
 )
 from hsmctl.initialization.typed_passwords import unsaved_warnings
-from hsmctl.initialization.up_hosts import SWITCH_CLIENT, ChosenHosts, UpHost, UpHosts, ca_file_checks, change_checks
+from hsmctl.initialization.up_hosts import ChosenHosts, UpHost, UpHosts, ca_file_checks, change_checks
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rules.typed_place import TYPED, is_typed

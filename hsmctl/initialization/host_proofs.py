@@ -22,13 +22,13 @@ from hsmctl.host.rules.client_check import judge_release
 from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult, ProbeTarget, probe_targets
 from hsmctl.initialization.io.port_probe import PortProbe
 from hsmctl.initialization.rules.admission import will_admit
+from hsmctl.initialization.rules.options import ALLOW_UNREACHABLE
 from hsmctl.initialization.rules.up_steps import needs_activation
 from hsmctl.net.subnet_paths import SubnetPath, SubnetPaths
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
 
-ALLOW_UNREACHABLE = "--allow-unreachable"
 _UNTESTED = (ProbeAnswer.PROHIBITED, ProbeAnswer.FAILED)
 
 

@@ -45,10 +45,11 @@ from hsmctl.cluster.rules.initialization import (
 from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
-from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs, new_doubts
+from hsmctl.initialization.host_proofs import HostProofs, Proofs, new_doubts
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.io.hardware_identity import HardwareRoots
 from hsmctl.initialization.lifetimes import lifetime_proofs
+from hsmctl.initialization.rules.options import ALLOW_UNREACHABLE
 from hsmctl.initialization.rules.up_steps import new_zones
 from hsmctl.initialization.up_hosts import UpHosts
 from hsmctl.state.io.initialization_files import InitializationStore

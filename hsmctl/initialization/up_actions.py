@@ -45,18 +45,19 @@ from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.user import ADMIN_NAME, Role
 from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
-from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE
+from hsmctl.initialization.rules.options import ALLOW_UNREACHABLE, SWITCH_CLIENT
 from hsmctl.initialization.rules.up_steps import ClientInputs, Ending, PlannedUser, UpAction, has_addresses
 from hsmctl.initialization.typed_passwords import TypedPasswords
-from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, ca_file_checks, left_out_warning, switch_reason
+from hsmctl.initialization.up_hosts import UpHosts, ca_file_checks, left_out_warning, switch_reason
 from hsmctl.key.admin_login.admins import Admins
 from hsmctl.password.passwords import Passwords, place_uses
 from hsmctl.password.rules.typed_place import is_typed
 from hsmctl.state.rules.initialization import ANCHOR
 from hsmctl.state.rules.observation import Topic
 from hsmctl.sync.checking.checks import SyncChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 NOT_SET_UP = "not_set_up_"
 """The prefix of the result keys that say why a host was not set up; the host's name follows."""

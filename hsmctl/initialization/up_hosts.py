@@ -45,10 +45,9 @@ from hsmctl.initialization.rules.host_use import (
     other_use,
     sign_of_use,
 )
+from hsmctl.initialization.rules.options import SWITCH_CLIENT
 from hsmctl.initialization.rules.up_steps import has_addresses, needs_activation, needs_signature
 from hsmctl.status.deleted_backups import DeletedBackups
-
-SWITCH_CLIENT = "--switch-client"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

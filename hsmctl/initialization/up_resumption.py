@@ -18,11 +18,12 @@ from hsmctl.cluster.rules.initialization import CaChoice
 from hsmctl.cluster.rules.takeover import leaves_open_to_takeover
 from hsmctl.connection import Service
 from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
-from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, new_doubts
+from hsmctl.initialization.host_proofs import HostProofs, new_doubts
 from hsmctl.initialization.initialization import Initializations
+from hsmctl.initialization.rules.options import ALLOW_UNREACHABLE, SWITCH_CLIENT
 from hsmctl.initialization.rules.up_steps import NOUN, Ending, UpAction, needs_activation, new_zones
 from hsmctl.initialization.up_actions import AdmitClients
-from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, change_checks, switch_reason
+from hsmctl.initialization.up_hosts import UpHosts, change_checks, switch_reason
 
 _CREATIONS = (ClusterAction.CREATE_CLUSTER, ClusterAction.CREATE_HSM)
 _BUYING = (*_CREATIONS, ClusterAction.WAIT_CLUSTER, ClusterAction.WAIT_HSM)

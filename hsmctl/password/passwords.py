@@ -38,7 +38,6 @@ separates it from the user name in a PKCS#11 PIN."""
 FROM_CONTEXT = "context"
 """The place of a password whose source in the context cannot be written to, such as a command."""
 
-SINK_HELP = "file:PATH, keyring:SERVICE/USER, secretsmanager:NAME or ssm:NAME"
 
 _VISIBLE_WITHIN = timedelta(minutes=2)
 """How long to wait for Secrets Manager or Parameter Store to return a value that was just stored."""

@@ -51,7 +51,6 @@ from hsmctl.posture.io.records import AwsAccountRecords
 from hsmctl.posture.io.vpc_settings import AwsVpcSettings
 from hsmctl.posture.rules.backup_rules import backups_deleted_early, newest_first
 from hsmctl.posture.rules.facts import (
-    KEY_COVERAGE,
     AccountFacts,
     BackupCopies,
     BackupSharing,
@@ -67,6 +66,7 @@ from hsmctl.posture.rules.judge import (
     waiver_warnings,
     worst_first,
 )
+from hsmctl.posture.rules.rule import KEY_COVERAGE
 from hsmctl.posture.rules.snapshot import FACTS, PostureSnapshot, snapshot_of
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.status.rules.drill_leftovers import is_being_tested
@@ -75,8 +75,8 @@ from hsmctl.status.rules.status import ClusterStatus, cluster_status
 from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.listing.key_listing import KeyListings
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.token.rules.replica import Replica
 

@@ -62,7 +62,6 @@ from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.io.manifest_files import read_manifest
 from hsmctl.recovery.manifests import Manifests, VerifiedManifest
 from hsmctl.recovery.rules.drill import (
-    DrillNotPassed,
     DrillResult,
     DrillVerdict,
     RestoredContents,
@@ -72,6 +71,7 @@ from hsmctl.recovery.rules.drill import (
     ready_backups,
 )
 from hsmctl.recovery.rules.drill_coverage import drill_coverage, drill_faults
+from hsmctl.recovery.rules.drill_failure import DrillNotPassed
 from hsmctl.recovery.rules.drill_steps import ComparisonInputs, DrillAction, DrillClient, DrillHostInputs, DrillInputs
 from hsmctl.recovery.rules.finding import MORE_QUOTA
 from hsmctl.recovery.rules.interim import InterimEvidence

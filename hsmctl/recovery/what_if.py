@@ -27,7 +27,7 @@ from hsmctl.sync.checking.check_sources import is_only_counted
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.replicas.replica_check import ReplicaChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.token.rules.replica import inventories_of
 
 _KEY_TIME_SHARE = 0.9

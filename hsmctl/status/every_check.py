@@ -25,8 +25,8 @@ from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.checking.check_sources import default_levels
 from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.listing.key_listing import KeyListings
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 type CheckClients = Callable[[Connection, Cluster, float], dict[str, Outcome[tuple[ClientFinding, ...]]]]
 """Checks the client hosts of a cluster within some seconds, and returns the findings by host. It is passed in from

@@ -25,14 +25,8 @@ from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.user import Role
 from hsmctl.password.iam_statements import password_statements
 from hsmctl.password.places import PasswordPlaces
-from hsmctl.sync.rules.evidence.cluster_evidence import (
-    EvidenceKind,
-    EvidenceLevel,
-    NextStep,
-    StepAction,
-    SyncFinding,
-    SyncSeverity,
-)
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, NextStep, StepAction, SyncFinding, SyncSeverity
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
 STORES = ("file", "keyring", "secretsmanager", "ssm")

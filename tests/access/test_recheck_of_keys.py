@@ -7,7 +7,8 @@ from support.world_faults import healthy
 
 from hsmctl.access.recheck import Rechecks
 from hsmctl.change.rules.plan import Plan, Step
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel, SyncFinding, SyncSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, SyncFinding, SyncSeverity
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 MISSING = SyncFinding(EvidenceKind.KEY, "kek", "", SyncSeverity.DRIFT, EvidenceLevel.LOGIN, references=("0x1",))
 

@@ -27,24 +27,19 @@ from hsmctl.net.rules.exposure import AccessFound, AccessSource, AccessSourceKin
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
 from hsmctl.posture.rules.account import SubnetSettings
 from hsmctl.posture.rules.event_pattern import DELETIONS
-from hsmctl.posture.rules.facts import (
-    KEY_COVERAGE,
-    AccountFacts,
-    BackupCopies,
-    BackupSharing,
-    ClusterFacts,
-    NetworkAccess,
-)
+from hsmctl.posture.rules.facts import AccountFacts, BackupCopies, BackupSharing, ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.identity import IamUser, PolicyStatement, Principal, RootUser
 from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult, declared_rules, judge_account, judge_cluster
 from hsmctl.posture.rules.observation import PostureOutcome
 from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, Recipient, TrailBucket
+from hsmctl.posture.rules.rule import KEY_COVERAGE
 from hsmctl.posture.rules.snapshot import snapshot_of
 from hsmctl.posture.rules.snapshot_change import describe_unread, differences
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.transport_name import PREFIX
 

@@ -7,7 +7,8 @@ from support.world import CLUSTER, HSMS, World, aws_context
 
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.views.sync.last_repair import LastRepair
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel, SyncFinding, SyncSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, SyncFinding, SyncSeverity
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 pytestmark = pytest.mark.extended
 

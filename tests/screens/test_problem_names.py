@@ -20,7 +20,8 @@ from hsmctl.screens.state.verdicts.cluster_verdict import cluster_verdict
 from hsmctl.screens.state.verdicts.problem_screens import is_subject_of, screen_of
 from hsmctl.state.remember import store
 from hsmctl.status.rules.sync_findings import _convert_finding
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel, SyncFinding, SyncSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, SyncFinding, SyncSeverity
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 pytestmark = pytest.mark.extended
 

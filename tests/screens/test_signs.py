@@ -11,14 +11,8 @@ from hsmctl.screens.state.verdicts import signs
 from hsmctl.screens.state.verdicts.signs import NO_FINDING, everything, hsm_subject, key_subject, sign_of
 from hsmctl.status.rules.problem import Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.advice.repair_checklist import Repair
-from hsmctl.sync.rules.evidence.cluster_evidence import (
-    EvidenceKind,
-    EvidenceLevel,
-    NextStep,
-    StepAction,
-    SyncFinding,
-    SyncSeverity,
-)
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, NextStep, StepAction, SyncFinding, SyncSeverity
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 pytestmark = pytest.mark.extended
 

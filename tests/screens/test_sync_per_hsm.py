@@ -18,11 +18,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     Clue,
     ClueSource,
     EvidenceKind,
-    EvidenceLevel,
     SyncFinding,
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import HsmCounts
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 pytestmark = pytest.mark.extended
 

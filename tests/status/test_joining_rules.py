@@ -27,11 +27,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
     ClusterEvidence,
     EvidenceKind,
-    EvidenceLevel,
     SyncFinding,
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 SECOND = timedelta(seconds=1)
 FAILED = verdict_only("not in sync", "differs")

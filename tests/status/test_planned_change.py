@@ -17,7 +17,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 REMOVAL = f"{REMOVE} --update-clients"
 LEVELS = frozenset(EvidenceLevel)

@@ -42,11 +42,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
     ClusterEvidence,
     EvidenceKind,
-    EvidenceLevel,
     SyncFinding,
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.rules.hsm_limits import SESSIONS
 

@@ -9,7 +9,8 @@ import click
 from hsmctl.access.client_checks import ClientChecks
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.client_steps import CertificatePaths
-from hsmctl.access.key_packages import KeyOperations, KeyPackages
+from hsmctl.access.key_operations import KeyOperations
+from hsmctl.access.key_packages import KeyPackages
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command, advice_lines
 from hsmctl.base.errors import Conflict, ExitCode, UsageError

@@ -23,7 +23,7 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import HsmUser, Role, UserDefect, troubles_mark
-from hsmctl.password.passwords import SINK_HELP
+from hsmctl.password.rules.typed_place import SINK_HELP
 from hsmctl.sync.commands.last_check import other_findings
 from hsmctl.sync.rules.evidence.observed import subjects_seen
 

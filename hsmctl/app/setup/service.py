@@ -29,7 +29,7 @@ from hsmctl.sync.checking.checks import KnownTarget, SyncChecks
 from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.checking.request import SyncRequest
 from hsmctl.sync.rules.checking.result import EvidenceResult
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 _WORST_FIRST = (ExitCode.NO, ExitCode.PARTIAL, ExitCode.UNKNOWN)

@@ -8,8 +8,9 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.rules.takeover import takeover_warning
-from hsmctl.initialization.activation import SECOND_ADMIN, Activations
-from hsmctl.password.passwords import SINK_HELP
+from hsmctl.initialization.activation import Activations
+from hsmctl.initialization.rules.options import SECOND_ADMIN
+from hsmctl.password.rules.typed_place import SINK_HELP
 
 
 @verb(

@@ -40,9 +40,9 @@ from hsmctl.cluster.rules.initialization import (
     InitializationStep,
 )
 from hsmctl.cluster.rules.takeover import takeover_warning
-from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.new_cluster_settings import NewClusterSettings
+from hsmctl.initialization.rules.options import ALLOW_UNREACHABLE
 from hsmctl.state.rules.initialization import HardwareStatement, Initialization
 from hsmctl.token.rules.key_name import KeyName
 

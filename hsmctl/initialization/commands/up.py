@@ -44,11 +44,11 @@ from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Connection
 from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
 from hsmctl.initialization.commands.init import authority_options, identity_options, unreachable_option
+from hsmctl.initialization.rules.options import SWITCH_CLIENT
 from hsmctl.initialization.rules.up_steps import NOUN, group_steps_by_stage
 from hsmctl.initialization.up_actions import KEYS_UNCHECKED, LOGIN_UNTESTED, NOT_SET_UP, PASSWORDS_REFUSED, USERS_ABSENT
-from hsmctl.initialization.up_hosts import SWITCH_CLIENT
 from hsmctl.initialization.up_resumption import UpResumption, has_same_options
-from hsmctl.password.passwords import SINK_HELP
+from hsmctl.password.rules.typed_place import SINK_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 

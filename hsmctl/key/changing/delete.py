@@ -53,6 +53,7 @@ from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.lost_uses import reads_stored_data, stored_data_warning
 from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.key.rules.share_checks import owner_checks
+from hsmctl.key.rules.wrap_options import LAST_UNWRAPPER_WAIVER
 from hsmctl.state.remember import remember_deletion
 from hsmctl.state.rules.observation import StoredFinding
 from hsmctl.sync.rules.listing.hsm_listings import as_key
@@ -68,7 +69,6 @@ from hsmctl.token.rules.whole_key import retired_certificates
 from hsmctl.token.token_opener import permanent_identity
 
 _logger = logging.getLogger(__name__)
-LAST_UNWRAPPER_WAIVER = "--allow-last-unwrapper"
 
 
 class KeyDeletion(Service):

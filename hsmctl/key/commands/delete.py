@@ -12,7 +12,7 @@ from hsmctl.cli.change import (
 )
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
-from hsmctl.key.changing.delete import LAST_UNWRAPPER_WAIVER, KeyDeletion
+from hsmctl.key.changing.delete import KeyDeletion
 from hsmctl.key.commands.selection import (
     add_key_selection,
     change_scope,
@@ -20,6 +20,7 @@ from hsmctl.key.commands.selection import (
     pair_option,
 )
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.rules.wrap_options import LAST_UNWRAPPER_WAIVER
 from hsmctl.token.rules.key_name import KeyPart
 
 

@@ -31,7 +31,7 @@ from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
-from hsmctl.sync.replicas.key_coverage import KeyPresence
+from hsmctl.sync.rules.replicas.key_presence import KeyPresence
 from hsmctl.token.rules.algorithms import HASHES
 from hsmctl.token.rules.key import KeyKind
 from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, attribute_warnings, parse_attributes

@@ -24,7 +24,7 @@ from hsmctl.key.commands.key_table import KeyRow, KeySharing, ability_lines, key
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, client_option
 from hsmctl.key.creating.generate import CreatedKeys, NewKeys
 from hsmctl.key.rules.key_access import KeyAccess
-from hsmctl.sync.replicas.key_coverage import KeyPresence
+from hsmctl.sync.rules.replicas.key_presence import KeyPresence
 from hsmctl.token.rules.key import SIZES, Key, KeyKind, KeySpec, ObjectClass, check_spec
 from hsmctl.token.rules.key_purpose import (
     PURPOSE_WORDS,

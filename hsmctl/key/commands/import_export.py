@@ -47,7 +47,7 @@ from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.key.rules.renewal import RENAME_RECORD, doubled_id_warnings
 from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.key.using.exporting import KeyExport
-from hsmctl.sync.replicas.key_coverage import KeyPresence
+from hsmctl.sync.rules.replicas.key_presence import KeyPresence
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName

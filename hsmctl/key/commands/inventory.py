@@ -4,9 +4,7 @@
 output always states its *scope*, that is, whose keys it covers.
 """
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -19,34 +17,18 @@ from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.extras import install_command
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_FILE, output_stream
-from hsmctl.base.text_format import count_of_total, user_names
 from hsmctl.cli.output import Format
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_output import NEW_PATH
-from hsmctl.key.commands.key_table import KeyRow, key_rows
+from hsmctl.key.commands.inventory_output import INVENTORY, KeyInventory, scope_line
+from hsmctl.key.commands.key_table import key_rows
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.finding.all_users import AllKeyListings
 from hsmctl.key.finding.cli_reports import keys_on_some_hsms, missing_on_hsm_warnings
 from hsmctl.key.rules.all_keys import AllKeys
-from hsmctl.sync.rules.listing.key_scope import KeyScope
 
 _CSV_COLUMNS = ("label", "object_class", "algorithm", "key_id", "attributes", "fingerprint", "uri")
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyInventory:
-    """The objects of a cluster or token."""
-
-    replica: str
-    user: str
-    total: int | None
-    """All objects on the token, if it reports their number."""
-    key_scope: KeyScope | None = None
-    """Whose keys are listed; null for a token that is no cluster."""
-    keys: tuple[KeyRow, ...]
 
 
 @verb(
@@ -93,7 +75,7 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
         return show()
     with output_stream(out, NEW_FILE) as stream, session.out.redirect_to(stream):
         code = show()
-    session.out.say(f"{Mark.REPORTED.glyph} {out}: {_scope_line(document)}")
+    session.out.say(f"{Mark.REPORTED.glyph} {out}: {scope_line(document)}")
     return code
 
 
@@ -116,49 +98,6 @@ def _gap_warnings(listing: AllKeys, *, says_scope: bool) -> tuple[str, ...]:
     if listing.gap:
         return (join_text("; ", (join_text(". ", ("the inventory is incomplete", why)), listing.gap.fix)),)
     return (why,) if why else ()
-
-
-@dataclass(frozen=True, slots=True)
-class _TypeCount:
-    """The number of objects, and of extractable ones, that have the class and algorithm of `example`."""
-
-    example: KeyRow
-    count: int
-    extractable: int
-
-
-def _count_by_type(keys: Sequence[KeyRow]) -> list[_TypeCount]:
-    """Return the objects grouped by type, the most frequent first."""
-    first = {(key.object_class, key.algorithm): key for key in reversed(keys)}
-    counts = Counter((key.object_class, key.algorithm) for key in keys)
-    extractable = Counter((key.object_class, key.algorithm) for key in keys if "extractable" in key.attributes)
-    return [_TypeCount(first[kind], count, extractable[kind]) for kind, count in counts.most_common()]
-
-
-def _inventory_lines(document: KeyInventory, page: Page) -> Iterator[str]:
-    columns: tuple[Column[_TypeCount], ...] = (
-        Column(title="TYPE", cell=lambda kind: kind.example.algorithm),
-        Column(title="CLASS", cell=lambda kind: kind.example.object_class),
-        Column(title="OBJECTS", cell=lambda kind: f"{kind.count:,}", right=True),
-        Column(title="EXTRACTABLE", cell=_extractable_cell, right=True),
-    )
-    yield from table(columns, _count_by_type(document.keys), wide=page.wide, width=page.width)
-    yield ""
-    yield _scope_line(document)
-
-
-def _extractable_cell(kind: _TypeCount) -> str:
-    if kind.extractable:
-        return f"{kind.extractable:,}"
-    return ""
-
-
-def _scope_line(document: KeyInventory) -> str:
-    """Return the sentence that says how many objects were listed, and as which users."""
-    objects = count_of_total(len(document.keys), document.total, "object")
-    if scope := document.key_scope:
-        return f"{objects} visible to {user_names(scope.listed_by)} on {document.replica}. {scope.line}"
-    return f"{objects} visible to {user_names([document.user])} on {document.replica}"
 
 
 def _format_csv(document: KeyInventory) -> str:
@@ -186,14 +125,5 @@ def _format_cyclonedx(session: Session, listing: AllKeys) -> str:
     now = session.connection.clock.now()
     return cyclonedx_document(listing.replica.name, listing.inventory.keys, now, scope_note).decode()
 
-
-INVENTORY: View[KeyInventory] = View(
-    schema="key.inventory@1",
-    document=KeyInventory,
-    lines=_inventory_lines,
-    names=lambda document: [key.uri for key in document.keys],
-    items=lambda document: document.keys,
-    nothing="no objects",
-)
 
 verbs = (inventory,)

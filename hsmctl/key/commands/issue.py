@@ -4,45 +4,23 @@ This file collects the options in a `CertificateOrder`, lets `CertificateIssuer`
 the certificate or its chain to a file or to standard output.
 """
 
-from dataclasses import dataclass
 from pathlib import Path
 
 import click
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.marks import Mark
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_or_return
+from hsmctl.key.commands.issue_output import ISSUED, CertificateWritten
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.io.certificates import is_signed_with_eddsa
 from hsmctl.key.rules.issuing import LONGEST_PATH, CertificateOrder, CertificateProfile
 from hsmctl.key.using.certificate_issuer import CertificateIssuer
 from hsmctl.token.rules.key import text
-from hsmctl.token.rules.key_data import CertificateFacts
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CertificateWritten:
-    """An issued certificate."""
-
-    key: str
-    """The name of the CA's key, as the operator typed it."""
-    profile: CertificateProfile
-    """The first of its purposes."""
-    purposes: tuple[CertificateProfile, ...]
-    certificate: CertificateFacts
-    names: tuple[str, ...]
-    """The subject's alternative names."""
-    written_to: str
-    """The file; empty if the certificate is in `text`."""
-    text: str | None
-    """The PEM text; null if it was written to a file."""
 
 
 @verb(
@@ -188,27 +166,4 @@ def issue_certificate(
     return session.show(ISSUED, document, warnings=tuple(warnings))
 
 
-def _issued_lines(written: CertificateWritten, _: Page) -> list[str]:
-    if written.text is not None:
-        return written.text.splitlines()
-    facts = written.certificate
-    fields = {
-        "subject": facts.subject,
-        "names": ", ".join(written.names),
-        "issuer": facts.issuer,
-        "serial": facts.serial,
-    }
-    kind = f"{' and '.join(written.purposes)} certificate"
-    if written.profile is CertificateProfile.CA and written.purposes[1:]:
-        kind = f"ca certificate, limited to {' and '.join(written.purposes[1:])}"
-    title = f"{Mark.REPORTED.glyph} {written.written_to}: {kind}, valid until {facts.not_after[:10]}"
-    return [title, *details([(name, text(value.encode())) for name, value in fields.items() if value])]
-
-
-ISSUED: View[CertificateWritten] = View(
-    schema="key.issue@1",
-    document=CertificateWritten,
-    lines=_issued_lines,
-    names=lambda written: [written.certificate.serial],
-)
 verbs = (issue_certificate,)

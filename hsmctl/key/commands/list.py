@@ -7,8 +7,7 @@ are not on every HSM.
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
-from datetime import datetime
+from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 import click
@@ -16,38 +15,38 @@ import click
 from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import SAME_CLUSTER, Command, join_text
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, TimedOut, Unreachable, UsageError
-from hsmctl.base.marks import Mark
 from hsmctl.base.progress import current_activity
 from hsmctl.base.settings.clusters import ID_PREFIX
 from hsmctl.base.settings.tokens import names_aws
-from hsmctl.base.text_format import list_names, pluralize, printable, shell_word, shorten, user_names
+from hsmctl.base.text_format import list_names, pluralize, printable, shell_word
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Page, View
+from hsmctl.cli.view import View
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.commands.key_table import KeyRow, KeySharing, fingerprint_cell, key_row, key_rows, key_table
+from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_rows
+from hsmctl.key.commands.list_output import FOUND, LIST, SHOWN, KeyList, KeyShown, ListResult
 from hsmctl.key.commands.token_options import TokenChoice, client_option, with_token_options
 from hsmctl.key.finding.listing import Keys
 from hsmctl.key.rules.lint_rules import Doubt
-from hsmctl.key.rules.sharing import Reports, reports_of
+from hsmctl.key.rules.sharing import reports_of
 from hsmctl.key.rules.token_scope import token_scope
 from hsmctl.state.io.key_names import store_key_names
-from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedReason, UnlistedUser
+from hsmctl.sync.rules.listing.key_scope import UnlistedReason, UnlistedUser
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.key_pairs import JoinedBy
 from hsmctl.token.rules.pkcs11_uri import exact_uris
-from hsmctl.token.rules.replica import Inventory, Replica
 
 if TYPE_CHECKING:
     from hsmctl.key.commands.key_filter import KeyFilter
     from hsmctl.key.finding.sync_problems import KeyProblems
+    from hsmctl.key.rules.sharing import Reports
+    from hsmctl.sync.rules.listing.key_scope import KeyScope
+    from hsmctl.token.rules.replica import Inventory, Replica
 
 _MOST_LISTED_TWICE = 500
 """The most keys that cloudhsm-cli lists unasked, for their key-references."""
@@ -62,30 +61,7 @@ _all_users_option = click.option(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyList:
-    """The keys that one user sees on one replica, or those of all users of a cluster."""
-
-    replica: str
-    user: str
-    taken_at: datetime
-    total: int | None
-    """The number of all token objects, whoever owns them; null if the token does not report it."""
-    keys: tuple[KeyRow, ...]
-    seen: int
-    """The number of objects that were listed, before filter and limit."""
-    unreadable: int = 0
-    """The number of further objects that the library found but refused to read."""
-    sharing: Mapping[str, KeySharing] | None = None
-    """The sharing of each key, by URI; null if it was not requested, is unknown, or the token is no cluster."""
-    sharing_unknown: str | None = None
-    """Why cloudhsm-cli could not be asked."""
-    all_users: bool = False
-    """Whether the keys of other crypto users were asked for."""
-    key_scope: KeyScope | None = None
-    """Whose keys were listed, before filter and limit; null for a token that is no cluster."""
-    not_on_every_hsm: tuple[str, ...] | None = None
-    """The URIs of the keys that an HSM lacks; null unless cloudhsm-cli has answered."""
+type _CliReports = Reports | Doubt
 
 
 class _UnfilteredListing(NamedTuple):
@@ -94,7 +70,7 @@ class _UnfilteredListing(NamedTuple):
     replica: Replica
     inventory: Inventory
     scope: KeyScope | None
-    reports: Reports | Doubt | None = None
+    reports: _CliReports | None = None
     """None if cloudhsm-cli was not asked."""
     gap: str = ""
     """A warning about keys that were asked for and are missing."""
@@ -102,37 +78,6 @@ class _UnfilteredListing(NamedTuple):
     """Whether the gap was caused by a failure, such as a refused login."""
     count_warnings: tuple[str, ...] = ()
     """Warnings that, by AWS's key counts, the answering HSM may lack keys."""
-
-
-class _ListResult(NamedTuple):
-    """The document to show, with its warnings and whether part of the listing failed."""
-
-    document: KeyList
-    warnings: tuple[str, ...]
-    """Warnings about keys that are missing from the list, or that the filter could not judge."""
-    has_failed: bool
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyShown:
-    """One object with its public values."""
-
-    replica: str
-    key: KeyRow
-    values: Mapping[str, bytes]
-    """Public values, such as modulus or ec_point."""
-    other_half: str | None = None
-    """The URI of the other key of its pair."""
-    joined_by: JoinedBy | None = None
-    """How the two keys of the pair were matched."""
-    certificates: tuple[str, ...] = ()
-    """The URIs of its certificates."""
-    sharing: KeySharing | None = None
-    """Null if it is unknown, or the token is not a cluster."""
-    sharing_unknown: str | None = None
-    """Why the sharing is unknown."""
-    problems: tuple[str, ...] = ()
-    """Open findings of sync checks about keys with this label; if none, the problems that cloudhsm-cli reports."""
 
 
 @verb(
@@ -397,8 +342,8 @@ def _add_other_parts(document: KeyShown, key: Key, search: KeySearch) -> KeyShow
 
 
 def _add_sync_and_sharing(
-    list_result: _ListResult, listed: _UnfilteredListing, rows: Sequence[tuple[Key, KeyRow]], *, sharing: bool
-) -> _ListResult:
+    list_result: ListResult, listed: _UnfilteredListing, rows: Sequence[tuple[Key, KeyRow]], *, sharing: bool
+) -> ListResult:
     """Add to the result which of its keys are not on every HSM and, with `sharing`, their owners and users.
 
     Args:
@@ -436,7 +381,7 @@ def _no_match_message(document: KeyList, terms: str) -> str:
 
 def _build_list(
     choice: TokenChoice, query: str, sort: str, limit: int | None, *, sharing: bool, all_users: bool
-) -> _ListResult:
+) -> ListResult:
     """List the keys, sort and filter them, and collect the warnings; shared by `key list` and `key find`.
 
     Keys that a sync check knows to be missing are named in a warning; without any, the vaguer warnings from AWS's key
@@ -495,7 +440,7 @@ def _build_list(
         all_users=all_users,
         key_scope=listed.scope,
     )
-    list_result = _ListResult(document, warnings, listed.has_failed)
+    list_result = ListResult(document, warnings, listed.has_failed)
     return _add_sync_and_sharing(list_result, listed, tuple(zip(keys, rows, strict=True)), sharing=sharing)
 
 
@@ -643,80 +588,5 @@ def _accept_if_filtered_out(unlisted: UnlistedUser, key_filter: KeyFilter) -> Un
 def _say_listed_by_cli(choice: TokenChoice, why: str) -> None:
     choice.session.out.say("Listed with cloudhsm-cli, without certificates: " + why)
 
-
-def _list_lines(document: KeyList, page: Page) -> list[str]:
-    objects = pluralize(document.seen, "object")
-    if not document.all_users:
-        objects += f" visible to {user_names([document.user])}"
-    count = f"{objects} on {document.replica}"
-    if len(document.keys) < document.seen:
-        count += f"; {len(document.keys):,} shown"
-    lines = [*key_table(document.keys, page, document.sharing, document.not_on_every_hsm or ()), "", count]
-    if document.all_users and document.key_scope:
-        lines.append(document.key_scope.line)
-    if document.sharing_unknown:
-        lines.append(f"Owners, sharing and quorum values are unknown: {document.sharing_unknown}")
-    return lines
-
-
-def _shown_lines(document: KeyShown, page: Page) -> list[str]:
-    key = document.key
-    pairs = [
-        ("label", key.label),
-        ("type", key.algorithm),
-        ("class", key.object_class),
-        ("id", key.key_id.hex()),
-        ("fingerprint", fingerprint_cell(key)),
-        ("attributes", " ".join(key.attributes)),
-        ("uri", key.uri),
-    ]
-    if document.other_half:
-        pairs.append(("paired with", f"{document.other_half} (matched by {document.joined_by})"))
-    pairs += (("certificate", uri) for uri in document.certificates)
-    if document.sharing:
-        pairs += document.sharing.cells.items()
-    if document.sharing_unknown:
-        pairs.append(("owner, sharing", f"unknown: {document.sharing_unknown}"))
-    pairs.append(("read from", document.replica))
-    pairs += (("problem", f"{Mark.BAD.glyph} {problem}") for problem in document.problems)
-    width = None if page.wide else 64
-    return details(
-        [*pairs, *((name.replace("_", " "), _shortened_hex(value, width)) for name, value in document.values.items())]
-    )
-
-
-def _shortened_hex(value: bytes, width: int | None) -> str:
-    if width is None:
-        return value.hex()
-    return shorten(value.hex(), width)
-
-
-def _labels(keys: Sequence[KeyRow]) -> list[str]:
-    return [row.label for row in keys]
-
-
-LIST: View[KeyList] = View(
-    schema="key.list@1",
-    document=KeyList,
-    lines=_list_lines,
-    names=lambda document: _labels(document.keys),
-    items=lambda document: document.keys,
-    nothing="no keys are visible to this user",
-)
-FOUND: View[KeyList] = View(
-    schema="key.find@1",
-    document=KeyList,
-    lines=_list_lines,
-    names=lambda document: _labels(document.keys),
-    items=lambda document: document.keys,
-    nothing="no matching keys",
-)
-SHOWN: View[KeyShown] = View(
-    schema="key.show@1",
-    document=KeyShown,
-    lines=_shown_lines,
-    names=lambda document: [document.key.uri],
-    items=lambda document: [document.key],
-)
 
 verbs = (list_keys, find_keys, show_key)

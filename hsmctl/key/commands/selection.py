@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -23,15 +24,19 @@ from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cluster.backups import Backups
 from hsmctl.host.bundle_file import BUNDLE
-from hsmctl.key.changing.planning import ChangeScope, ChooseKeys
+from hsmctl.key.changing.planning import ChangeScope
 from hsmctl.key.commands.key_filter import KeyFilter
 from hsmctl.key.commands.token_options import TokenChoice
 from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.rules.share_checks import NEEDS_APPROVALS
 from hsmctl.token.rules.key import Key, ObjectClass
-from hsmctl.token.rules.key_name import KeyName, KeyPart, aliased_keys, choose_part
+from hsmctl.token.rules.key_name import KeyPart, aliased_keys, choose_part
 from hsmctl.token.rules.key_pairs import other_halves, with_unknown_half
 from hsmctl.token.rules.whole_key import whole_key_of
+
+if TYPE_CHECKING:
+    from hsmctl.key.changing.planning import ChooseKeys
+    from hsmctl.token.rules.key_name import KeyName
 
 FILTER_HELP = "All keys that match these terms, as in key list; they are shown first. Only id:HEX matches an id."
 bundle_option = click.option(

@@ -54,6 +54,10 @@ break_glass_option = click.option(
     "--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged)."
 )
 
+# Unlike the type of a field, an alias is evaluated only when it is read. So help loads neither module.
+type _KeyNames = list[KeyName]
+type _Replicas = list[Replica]
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TokenChoice:
@@ -63,7 +67,7 @@ class TokenChoice:
     cluster: str | None
     name: str | None
     """The value of --on: a cluster, HSM or token, by name or URI. None if it was not given."""
-    names: list[KeyName] = field(default_factory=list, compare=False)
+    names: _KeyNames = field(default_factory=list, compare=False)
     """The key names that `key_name` has parsed, kept for error messages."""
     needs_token: bool = True
     """False for a command that cloudhsm-cli can do alone."""
@@ -71,7 +75,7 @@ class TokenChoice:
     """The crypto user who logs in instead of the configured one; empty for the configured one."""
     client: str | None = None
     """The only client host that may be used."""
-    used: list[Replica] = field(default_factory=list, compare=False)
+    used: _Replicas = field(default_factory=list, compare=False)
     """The tokens to report after the command; empty if there is nothing to report. The list starts empty. `replicas`
     adds its first result if the operator named neither a cluster nor a token, and `_find_replicas` adds an entry that
     overrides --cluster. `note_answer` then adds the token that really answered, and `report_used_token` prints the last

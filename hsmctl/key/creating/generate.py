@@ -23,7 +23,8 @@ from hsmctl.key.creating.labels import (
 from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.key.token_errors import generate_or_explain
-from hsmctl.sync.replicas.key_coverage import CoverageWatch, KeyCoverage, KeyPresence
+from hsmctl.sync.replicas.key_coverage import CoverageWatch, KeyCoverage
+from hsmctl.sync.rules.replicas.key_presence import KeyPresence
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.login import Login

@@ -7,9 +7,12 @@ The command turns its options into a `CertificateOrder`, which rejects contradic
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.token.rules.key_data import CertificateFacts
+
+if TYPE_CHECKING:
+    from hsmctl.token.rules.key_data import CertificateFacts
 
 LONGEST_PATH = 255
 """The highest path length that can be given to a CA."""

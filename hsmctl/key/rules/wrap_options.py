@@ -13,6 +13,8 @@ from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.rsa_padding import hash_size
 
+LAST_UNWRAPPER_WAIVER = "--allow-last-unwrapper"
+
 PKCS5_WRAP = "CLOUDHSM_AES_KEY_WRAP_PKCS5_PAD"
 WRAPS = {
     "aes-kwp": "AES_KEY_WRAP_PAD",

@@ -9,10 +9,11 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
-from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.aws.cluster import Hsm
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import TooManyValues, json_document
 from hsmctl.base.errors import NotFound, UsageError
@@ -27,10 +28,14 @@ from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.expected_clients import ExpectedClients
-from hsmctl.net.explain import Inquiry, load
+from hsmctl.net.explain import load
 from hsmctl.net.links import advice_on_links
 from hsmctl.net.rules.endpoint import Client, parse_client_source
 from hsmctl.net.rules.finding import PairResult
+
+if TYPE_CHECKING:
+    from hsmctl.aws.cluster import Cluster
+    from hsmctl.net.explain import Inquiry
 
 _INVALID_PORTS = f"an HSM has ports {PORTS[0]} to {PORTS[-1]}: write 2223 or 2223-2225"
 

@@ -307,6 +307,18 @@ def posture_checks(session: Session) -> PostureChecks:
     return session.connection.use(PostureChecks)
 
 
+class _RuleId(click.Choice[str]):
+    """The id of a rule. Loading the rules is slow, so help does without them."""
+
+    def __init__(self) -> None:
+        self.case_sensitive = True
+
+    @property
+    def choices(self) -> Sequence[str]:  # type: ignore[override]
+        """Return the ids of all rules."""
+        return tuple(EVERY_RULE)
+
+
 @verb(
     "check",
     "hsmctl -c prod posture check",
@@ -321,7 +333,7 @@ def posture_checks(session: Session) -> PostureChecks:
     "rules",
     metavar="RULE",
     multiple=True,
-    type=click.Choice(list(EVERY_RULE)),
+    type=_RuleId(),
     help="Check only this rule, such as NW-01, and show its reasons and fix. Can be repeated.",
 )
 @posture_timeout

@@ -19,7 +19,7 @@ from hsmctl.base.text_format import list_names
 from hsmctl.cluster.rules.intended_size import REDUNDANT_MINIMUM
 from hsmctl.host.rules.client_check import ClientAspect, ClientFinding
 from hsmctl.host.rules.user import UserDefect
-from hsmctl.posture.rules.facts import KEY_COVERAGE, ClusterFacts
+from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import (
     PostureFinding,
     PostureOutcome,
@@ -29,7 +29,7 @@ from hsmctl.posture.rules.observation import (
     not_applicable,
     unknown,
 )
-from hsmctl.posture.rules.rule import cluster_rule
+from hsmctl.posture.rules.rule import KEY_COVERAGE, cluster_rule
 from hsmctl.posture.rules.status_findings import findings_from_status
 from hsmctl.state.rules.observation import RECENT, UNATTRIBUTED_KEYS
 from hsmctl.status.rules.problem import Problem, Remedy, StatusTopic

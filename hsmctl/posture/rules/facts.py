@@ -82,8 +82,6 @@ class NetworkAccess:
     """The same for its network ACLs."""
 
 
-KEY_COVERAGE = "key_coverage"
-"""A name that a rule can need besides the facts. The fact `policies` then also says which HSMs have each key."""
 _NOT_READ = Failed(HsmctlError("the rule was not selected"))
 """The value of a fact that was not read, because no selected rule needs it."""
 

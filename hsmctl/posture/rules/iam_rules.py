@@ -9,13 +9,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
+from typing import TYPE_CHECKING
 
 from hsmctl.base.command import AwsCommand, Command, begins_with_aws
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.settings.hints import INSTANCE, set_client
 from hsmctl.base.text_format import pluralize
-from hsmctl.posture.rules.facts import AccountFacts
 from hsmctl.posture.rules.iam_access import ANY, YES, Evaluator, Resource, tag_keys
 from hsmctl.posture.rules.iam_conditions import CallerValue
 from hsmctl.posture.rules.iam_fixes import narrowing_advice, profile_fix, role_fix, user_fix
@@ -24,6 +24,9 @@ from hsmctl.posture.rules.iam_trust import ASSUME
 from hsmctl.posture.rules.identity import IamUser, Principal, RootUser
 from hsmctl.posture.rules.observation import PostureFinding, broken, kept_if_empty, not_applicable, unknown
 from hsmctl.posture.rules.rule import account_rule
+
+if TYPE_CHECKING:
+    from hsmctl.posture.rules.facts import AccountFacts
 
 DELETE_ACTIONS = ("cloudhsm:DeleteBackup", "cloudhsm:DeleteCluster", "cloudhsm:DeleteHsm")
 OPEN_PORT_ACTIONS = ("ec2:AuthorizeSecurityGroupIngress", "ec2:ModifySecurityGroupRules")

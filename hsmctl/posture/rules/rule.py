@@ -12,6 +12,9 @@ from typing import Any
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.posture.rules.observation import PostureFinding
 
+KEY_COVERAGE = "key_coverage"
+"""A name that a rule can need besides the facts. The fact `policies` then also says which HSMs have each key."""
+
 type RuleFunction = Callable[[Any, Any], Iterator[PostureFinding]]
 """Gets the value of the fact that the rule `needs`, and all facts of the cluster or account. Yields the findings."""
 

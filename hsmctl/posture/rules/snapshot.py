@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from hashlib import sha256
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.aws.key_store import KeyStore
@@ -22,15 +22,19 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.net.rules.acl import Acl, PortRange
 from hsmctl.net.rules.security_group import Permission
-from hsmctl.posture.rules.facts import AccountFacts, BackupSharing, ClusterFacts, NetworkAccess
+from hsmctl.posture.rules.facts import BackupSharing, NetworkAccess
 from hsmctl.posture.rules.iam_access import Access, access, fits_service, grants, statements_covering
 from hsmctl.posture.rules.iam_rules import CHANGE_ACTIONS, DELETE_ACTIONS, OPEN_PORT_ACTIONS, READ_SECRET_ACTIONS
 from hsmctl.posture.rules.identity import PolicyStatement, Principal
 from hsmctl.posture.rules.records import AuditLogGroup, MetricAlarm, Trail
 from hsmctl.posture.rules.snapshot_kinds import SNAPSHOT_VERSION, ObjectKind, SnapshotObject
 from hsmctl.posture.rules.trail_rules import selects_changes
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
+
+if TYPE_CHECKING:
+    from hsmctl.posture.rules.facts import AccountFacts, ClusterFacts
 
 _PARAMETER_ACTIONS = ("ssm:GetParameter", "ssm:GetParameters", "ssm:GetParametersByPath", "ssm:GetParameterHistory")
 WATCHED_ACTIONS = (*DELETE_ACTIONS, *CHANGE_ACTIONS, *OPEN_PORT_ACTIONS, *READ_SECRET_ACTIONS, *_PARAMETER_ACTIONS)

@@ -36,8 +36,9 @@ from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import PostureFinding, broken, kept, kept_if_empty, not_applicable, unknown
 from hsmctl.posture.rules.rule import cluster_rule
 from hsmctl.status.rules.problem import Cause, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.user_findings import advice_without_admin, kms_user_repair
 from hsmctl.token.rules.hsm_types import type_named
 

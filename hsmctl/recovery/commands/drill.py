@@ -20,7 +20,8 @@ from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.backups import Backups
-from hsmctl.recovery.rules.drill import DrillNotPassed, DrillResult, origin
+from hsmctl.recovery.rules.drill import DrillResult, origin
+from hsmctl.recovery.rules.drill_failure import DrillNotPassed
 
 _MAX_DIFFERENCES_SHOWN = 20
 _FILE = click.Path(path_type=Path)

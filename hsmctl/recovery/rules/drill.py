@@ -18,7 +18,6 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState, Scale
 from hsmctl.base.stored_commands import restore_advice, stored_commands
 from hsmctl.base.text_format import age, list_names, pluralize, printable, user_names
-from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND
 from hsmctl.recovery.rules.interim import Blame, Interim, InterimEvidence
 from hsmctl.recovery.rules.manifest import USER, BackupDifference, Manifest, ManifestEntry, Mismatch, differences
@@ -61,14 +60,6 @@ class DrillResult:
 
     def __str__(self) -> str:
         return f"restore test of {self.backup_id} {self.verdict}: {self.says}"
-
-
-class DrillNotPassed(OperationFailed):
-    """Raised after a drill has cleaned up, so that every front end reports a failed or unknown result."""
-
-    def __init__(self, result: DrillResult) -> None:
-        super().__init__(str(result), hint=result.fix)
-        self.exit_code = result.verdict.exit_code
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,7 +12,8 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.host.rules.user import FULL, is_uneven
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.token.rules.replica import Reading
 

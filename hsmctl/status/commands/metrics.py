@@ -92,14 +92,21 @@ class MetricsWritten:
     """Values sent to CloudWatch."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
 class _Exporter:
     """The parts of `metrics serve` that depend on the configuration."""
 
-    collector: MetricsCollector
-    probes: Probes
-    sync_schedule: SyncSchedule
-    publishers: Mapping[str, MetricPublisher]
+    def __init__(
+        self,
+        *,
+        collector: MetricsCollector,
+        probes: Probes,
+        sync_schedule: SyncSchedule,
+        publishers: Mapping[str, MetricPublisher],
+    ) -> None:
+        self.collector = collector
+        self.probes = probes
+        self.sync_schedule = sync_schedule
+        self.publishers = publishers
 
     def families(self) -> tuple[MetricFamily, ...]:
         """Return the metrics of the page `/metrics`."""

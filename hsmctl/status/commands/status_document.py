@@ -24,7 +24,8 @@ from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity
 from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.rules.unfinished import UnfinishedWork
 from hsmctl.status.status import RegionReader, RegionStatus
-from hsmctl.sync.rules.evidence.cluster_evidence import Clue, ClusterEvidence, EvidenceKind, EvidenceLevel, NextStep
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, ClusterEvidence, EvidenceKind, NextStep
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.unlisted_owners import owner_names
 
 

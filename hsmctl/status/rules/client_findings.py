@@ -28,7 +28,8 @@ from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding, unclo
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.host_problems import check_fix, host_problems, is_host_gone
 from hsmctl.status.rules.problem import Cause, PathFault, Problem, Remedy, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, some_hsms
+from hsmctl.sync.rules.evidence.cluster_evidence import some_hsms
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 _NOTES = {
     Invisible.FIREWALL: "the path from {client} runs through {firewall}, whose rules hsmctl cannot see",

@@ -16,7 +16,7 @@ from hsmctl.host.rules.client_check import ClientAspect, ClientFinding
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, unread_problem
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 _MAY_BE_INTENDED = (ClientAspect.AVAILABILITY, ClientAspect.TUNNEL)
 """Aspects whose warnings count as OK, because they can be deliberate and no setting could say so. They are the SDK's

@@ -15,8 +15,8 @@ from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.host_problems import check_fix, is_host_gone
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.host_results import failed_hosts
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 ALL_HOSTS = "client hosts"
 """The value of `Problem.about` in the problem of an outage."""

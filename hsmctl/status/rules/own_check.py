@@ -19,9 +19,10 @@ from hsmctl.state.rules.observation import Memory, Topic
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.status.rules.facts import Facts
 from hsmctl.sync.rules.evidence.arrivals import recent_arrivals
-from hsmctl.sync.rules.evidence.cluster_evidence import MUTE, ClusterEvidence, EvidenceKind, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import MUTE, ClusterEvidence, EvidenceKind
 from hsmctl.sync.rules.evidence.cluster_findings import uncounted_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 
 _LONGEST_METRIC_DELAY = timedelta(minutes=10)

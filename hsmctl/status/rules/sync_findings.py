@@ -49,13 +49,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
     ClusterEvidence,
     EvidenceKind,
-    EvidenceLevel,
     SyncFinding,
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_findings import uncounted_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING, is_newer_than_gap
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.problem_findings import current_finding, listed_losses
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.removing.surplus import loss_findings

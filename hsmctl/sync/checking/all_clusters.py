@@ -20,7 +20,7 @@ from hsmctl.sync.checking.checks import KnownTarget, SyncChecks
 from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.checking.request import SyncRequest
 from hsmctl.sync.rules.checking.result import SyncResult
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 _PART_FOR_READING = 0.95
 """The share of the time limit for reading. In the rest, a slow check reports what it has read."""

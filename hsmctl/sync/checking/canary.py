@@ -18,14 +18,13 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import answer_timeout, end_of_limit, seconds_left
 from hsmctl.connection import Service
-from hsmctl.sync.replicas.key_coverage import KeyCoverage, KeyPresence
+from hsmctl.sync.replicas.key_coverage import KeyCoverage
 from hsmctl.sync.replicas.replica_check import ReplicaChecks
+from hsmctl.sync.rules.replicas.key_presence import MAX_KEYS, Canary
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.replica import Reading, Replica
 
-MAX_KEYS = 3
-"""The largest number of test keys in one run."""
 LABEL = "hsmctl-canary-"
 """The start of every test key's label."""
 _SHORTEST_CLEANUP_SECONDS = 30.0
@@ -36,26 +35,6 @@ _INTENDED = "canary-intended"
 """The kind of the journal record that is written before a test key is created."""
 _GONE = "canary-gone"
 """The kind of the journal record that is written once no replica lists the test key any more."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Canary:
-    """One test key that was created and destroyed."""
-
-    label: str
-    made_on: str
-    """The name of the HSM or token on which the key was created."""
-    seconds: float | None
-    """The time until every HSM or token had the key; None if that did not happen in time, or is unknown."""
-    missing_on: tuple[str, ...]
-    """The HSMs or tokens that still lacked the key at the end of the wait."""
-    coverage: KeyPresence | None = None
-    """Whether every HSM had the key, according to cloudhsm-cli; only for a cluster that is one token."""
-
-    @property
-    def late(self) -> bool:
-        """Whether an HSM or token did not get the key in time."""
-        return bool(self.missing_on) or (self.coverage is not None and self.coverage.everywhere is False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

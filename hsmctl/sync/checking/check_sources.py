@@ -16,7 +16,7 @@ from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.settings.tokens import has_only_tokens, is_cluster_token, names_aws
 from hsmctl.sync.rules.checking.request import EACH_HSM, LAB_NODE, SyncRequest
 from hsmctl.sync.rules.checking.required_keys import RequiredUsers
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.token.replicas import cluster_tokens
 
 _OMIT_COMPARISON_OPTIONS = "leave out --replica, --deep, --require, --min-copies and the baseline options"

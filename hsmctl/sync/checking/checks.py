@@ -79,8 +79,9 @@ from hsmctl.sync.rules.checking.result import (
     with_other_tokens,
     with_requirements,
 )
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, NextStep, StepAction
+from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge_parked
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.replicas.comparison import Report, only_cluster
 from hsmctl.token.replicas import cluster_tokens
 from hsmctl.token.rules.key import Identity

@@ -13,19 +13,16 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.json_encoding import json_value
-from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.output_files import write_output
 from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.base.typed_json import StoredForm, read_as
+from hsmctl.sync.checking.output_kinds import BASELINE_FILE
 from hsmctl.sync.rules.checking.baseline import Baseline, BaselineKey, keys_of_name
 from hsmctl.token.rules.key import Identity, Material
 
 _SCHEMA = "hsmctl/sync.baseline@1"
 _HINT = "create one: " + Command("sync check", cluster=SAME_CLUSTER, options={"--save-baseline": Blank("FILE")})
-BASELINE_FILE = FileKind(
-    earlier=rb'\{\s*"schema": ?"hsmctl/sync\.baseline@', mode=0o600, updated=True, makes_folder=True
-)
-"""How the file is written. `earlier` recognizes an older baseline, which may be replaced."""
 
 
 def load_baseline(path: Path) -> Baseline:

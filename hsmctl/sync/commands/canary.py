@@ -17,7 +17,8 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, MonitoringResult, Page, View
-from hsmctl.sync.checking.canary import MAX_KEYS, Canaries, Canary, CanaryRun
+from hsmctl.sync.checking.canary import Canaries, CanaryRun
+from hsmctl.sync.rules.replicas.key_presence import MAX_KEYS, Canary
 from hsmctl.token.replicas import with_crypto_user
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.replica import Replica

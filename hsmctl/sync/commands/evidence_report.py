@@ -30,7 +30,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     Clue,
     EvidenceKind,
-    EvidenceLevel,
     NextStep,
     SyncFinding,
     SyncSeverity,
@@ -38,6 +37,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, HsmCounts, gone_keys_sentence
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.unlisted_owners import owner_names
 from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.sync.rules.verdict import SyncVerdict

@@ -24,12 +24,13 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.sync.checking.check_sources import choose_sources
 from hsmctl.sync.checking.checks import SyncChecks
+from hsmctl.sync.checking.output_kinds import EVIDENCE_FILE
 from hsmctl.sync.commands.typed_target import TypedTarget
-from hsmctl.sync.repairing.support_case import EVIDENCE_FILE, HISTORY, EvidenceFacts, note_written, write
+from hsmctl.sync.repairing.support_case import HISTORY, EvidenceFacts, note_written, write
 from hsmctl.sync.rules.checking.request import LAB_NODE, SyncRequest
 from hsmctl.sync.rules.checking.result import EvidenceResult, SyncResult
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.sync.rules.verdict import SyncVerdict
 

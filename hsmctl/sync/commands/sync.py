@@ -21,7 +21,8 @@ from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.checking.all_clusters import AllClusterChecks, ClusterOutcome
 from hsmctl.sync.checking.check_sources import has_evidence
 from hsmctl.sync.checking.checks import SyncChecks
-from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load_baseline, save_baseline
+from hsmctl.sync.checking.output_kinds import BASELINE_FILE
+from hsmctl.sync.commands.baseline_file import load_baseline, save_baseline
 from hsmctl.sync.commands.clusters_report import CLUSTERS, clusters_document
 from hsmctl.sync.commands.evidence_report import COVERAGE, coverage_document
 from hsmctl.sync.commands.replica_report import CHECK, comparison_document
@@ -30,7 +31,7 @@ from hsmctl.sync.rules.checking.baseline import make_baseline
 from hsmctl.sync.rules.checking.request import EACH_HSM, LAB_NODE, Requirements, SyncRequest
 from hsmctl.sync.rules.checking.required_keys import find_gap
 from hsmctl.sync.rules.checking.result import ComparisonResult, EvidenceResult
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.replicas.comparison import only_cluster
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.replica import inventories_of
@@ -65,7 +66,7 @@ _TOKENS_SKIPPED = "The context's tokens were not compared with each other; that 
 )
 @click.option(
     "--via",
-    type=click.Choice(["control", "host", "login", LAB_NODE, EACH_HSM]),
+    type=click.Choice([*map(str, EvidenceLevel), LAB_NODE, EACH_HSM]),
     help="Evidence: AWS (control), plus a client host (host), plus a crypto user (login); lab-node reads each lab HSM; "
     "each-hsm (experimental) reads each HSM through a client host.",
 )

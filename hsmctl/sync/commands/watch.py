@@ -27,7 +27,8 @@ from hsmctl.sync.rules.checking.request import LAB_NODE, SyncRequest
 from hsmctl.sync.rules.checking.result import SyncResult
 from hsmctl.sync.rules.checking.watch import Watch
 from hsmctl.sync.rules.checking.watch_changes import ABSENT, NOT_SEEN, SyncChange, SyncChangeKind
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, SyncSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import SyncSeverity
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 _NOT_CHECKED = "not checked"

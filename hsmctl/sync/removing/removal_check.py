@@ -27,7 +27,7 @@ from hsmctl.state.rules.observation import NEVER
 from hsmctl.state.rules.roster import FIRST_METRICS
 from hsmctl.sync.removing.deletion_passwords import DeletionPasswords
 from hsmctl.sync.removing.last_copy_search import BEFORE_DELETION, LastCopySearch
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.removing.decision import RemovalDecision
 from hsmctl.sync.rules.removing.last_copy import (
     CopyAtRisk,

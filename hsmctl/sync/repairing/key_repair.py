@@ -37,7 +37,8 @@ from hsmctl.host.rules.user import FULL, UNKNOWN, Role, check_name, is_uneven, n
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.removing.holds import ClusterHolds
-from hsmctl.sync.rules.evidence.cluster_evidence import REPAIRABLE, EvidenceLevel, NextStep
+from hsmctl.sync.rules.evidence.cluster_evidence import REPAIRABLE, NextStep
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key_name import name_with_reference

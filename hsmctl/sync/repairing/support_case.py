@@ -18,10 +18,9 @@ from pathlib import Path
 
 from hsmctl import __version__
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.json_encoding import json_value
-from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.output_files import write_output
 from hsmctl.base.text_format import pluralize
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
@@ -29,6 +28,7 @@ from hsmctl.state.remember import remember
 from hsmctl.state.rules.notes import EVIDENCE_SAVED
 from hsmctl.state.rules.observation import Memory, Observation, Scope
 from hsmctl.state.rules.past_check import Cell, PastCheck
+from hsmctl.sync.checking.output_kinds import EVIDENCE_FILE
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClueSource, SyncFinding
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
@@ -40,7 +40,6 @@ from hsmctl.token.rules.replica import Reading
 HISTORY = timedelta(days=7)
 """How far back the file lists earlier checks."""
 _SCHEMA = "hsmctl/sync.evidence-bundle@1"
-EVIDENCE_FILE = FileKind(mode=0o600, makes_folder=True, refusal=UsageError)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,13 +9,11 @@ show the resulting `KeyPresence`.
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
-from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
 from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
 from hsmctl.base.text_format import pluralize
@@ -25,6 +23,7 @@ from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, Role
 from hsmctl.sync.replicas.background_session import BackgroundSession
+from hsmctl.sync.rules.replicas.key_presence import KeyPresence
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, ObjectClass, text
 from hsmctl.token.rules.replica import Replica
@@ -36,28 +35,6 @@ _logger = logging.getLogger(__name__)
 _POLL_SECONDS = 1.0
 _LAST_ANSWER_SECONDS = 15.0
 """How long past the time limit a pending answer is awaited. The key exists by then, so it is worth it."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyPresence:
-    """Whether some keys are on every HSM behind a cluster's token."""
-
-    everywhere: bool | None
-    """Whether every ACTIVE HSM has them; null if unknown."""
-    says: str
-    """The result as a sentence for the operator."""
-    fix: str = ""
-    asked: bool = True
-    """False if the context names no cluster or no client host to ask."""
-
-    @property
-    def line(self) -> str:
-        """Return the result with its mark and the next step."""
-        mark = {True: Mark.REPORTED, False: Mark.BAD, None: Mark.UNPROVEN}[self.everywhere]
-        line = f"{mark.glyph} {self.says}"
-        if self.fix:
-            line += "\n  " + self.fix
-        return line
 
 
 class KeyCoverage(Service):

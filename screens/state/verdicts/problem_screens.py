@@ -6,7 +6,7 @@ topic, and so must not look healthy while the problem is open. Screens are named
 
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 from hsmctl.status.rules.sync_findings import LAST_CHECK
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 _BY_CAUSE = {
     Cause.CLIENT_SETUP: "clients",

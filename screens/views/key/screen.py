@@ -71,7 +71,7 @@ from hsmctl.screens.widgets.facts import section, status_line
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.table import RowProperties, Table
 from hsmctl.status.rules.problem import Problem
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.pkcs11_uri import exact_uris, pair_uri

@@ -11,7 +11,8 @@ from hsmctl.screens.widgets.detail import fact_lines, heading, in_columns
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tinted import tinted
 from hsmctl.state.rules.past_check import PASSING_VERDICTS, PastCheck
-from hsmctl.sync.rules.evidence.cluster_evidence import Clue, ClueSource, EvidenceLevel, SyncFinding
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, ClueSource, SyncFinding
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.verdict import check_mark
 
 _SOURCES = {"": "", ClueSource.INFERRED: ClueSource.INFERRED, ClueSource.AUDIT_LOG: "from the audit log"}

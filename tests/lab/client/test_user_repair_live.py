@@ -33,7 +33,7 @@ from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import Role
 from hsmctl.lab_client.values import LabFault, LabOptions
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import KeyKind
 

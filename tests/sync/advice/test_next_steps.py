@@ -30,13 +30,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     LASTING_GAP,
     USER_METRIC,
     EvidenceKind,
-    EvidenceLevel,
     StepAction,
     SyncFinding,
     SyncSeverity,
     due_step,
 )
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.problem_findings import current_finding, merge_with_earlier_checks
 
 MINUTE = timedelta(minutes=1)

@@ -17,7 +17,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.checking.checks import KnownTarget, SyncChecks
 from hsmctl.sync.rules.checking.request import SyncRequest
 from hsmctl.sync.rules.checking.watch import Watch
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 MINUTE = timedelta(minutes=1)
 GENERATE = "CN_GENERATE_KEY"

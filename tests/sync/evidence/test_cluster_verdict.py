@@ -28,13 +28,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
     ClusterEvidence,
     EvidenceKind,
-    EvidenceLevel,
     KeyPast,
     SyncFinding,
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.evidence.count_history import CountHistory
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.observed import subjects_seen
 from hsmctl.sync.rules.listing.key_scope import UnlistedReason, UnlistedUser
 from hsmctl.sync.rules.verdict import SyncVerdict

@@ -15,10 +15,11 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.rules.observation import Memory, Method, Observation, Scope, Topic
 from hsmctl.state.rules.open_problems import unclosed_problems
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Clue, ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Clue, ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.evidence.host_results import host_results
 from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, with_listing
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report, subjects_seen
 from hsmctl.sync.rules.evidence.problem_findings import merge_with_earlier_checks
 from hsmctl.sync.rules.evidence.stored_findings import from_details

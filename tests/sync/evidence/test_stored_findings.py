@@ -10,12 +10,12 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     Certainty,
     Clue,
     EvidenceKind,
-    EvidenceLevel,
     NextStep,
     StepAction,
     SyncFinding,
     SyncSeverity,
 )
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
 FINDING = SyncFinding(

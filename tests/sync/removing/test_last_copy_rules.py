@@ -23,13 +23,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
     ClusterEvidence,
     EvidenceKind,
-    EvidenceLevel,
     KeyPast,
     SyncFinding,
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.listing.key_scope import UnlistedReason, UnlistedUser
 from hsmctl.sync.rules.removing.decision import RemovalCounts
 from hsmctl.sync.rules.removing.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy

@@ -21,7 +21,7 @@ from hsmctl.state.rules.observation import Subject, Topic
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.removing import last_copy_search
 from hsmctl.sync.removing.removal_check import RemovalCheck
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.removing.decision import RemovalCounts
 from hsmctl.sync.rules.removing.listed_copies import why_incomplete
 

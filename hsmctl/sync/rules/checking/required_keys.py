@@ -27,13 +27,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     NO_COUNTS,
     ClusterEvidence,
     EvidenceKind,
-    EvidenceLevel,
     NextStep,
     StepAction,
     SyncFinding,
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedUser
 from hsmctl.sync.rules.replicas.comparison import Report

@@ -28,13 +28,13 @@ from hsmctl.sync.rules.checking.required_keys import (
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     SURPLUS,
     EvidenceKind,
-    EvidenceLevel,
     NextStep,
     StepAction,
     SyncFinding,
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.replica import Replica

@@ -11,15 +11,10 @@ from dataclasses import replace
 from hsmctl.state.rules.observation import StoredFinding
 from hsmctl.sync.rules.checking.result import ComparisonResult, EvidenceResult, SyncResult
 from hsmctl.sync.rules.checking.watch_changes import FINE, NOT_SEEN, ComparisonWatch, SyncChange, SyncChangeKind
-from hsmctl.sync.rules.evidence.cluster_evidence import (
-    LASTING_GAP,
-    ClusterEvidence,
-    EvidenceKind,
-    EvidenceLevel,
-    SyncFinding,
-)
+from hsmctl.sync.rules.evidence.cluster_evidence import LASTING_GAP, ClusterEvidence, EvidenceKind, SyncFinding
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.count_history import CountHistory
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.observed import is_cluster_problem, subject_of
 from hsmctl.sync.rules.verdict import SyncVerdict
 

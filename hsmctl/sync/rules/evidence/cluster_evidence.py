@@ -32,6 +32,7 @@ from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmInfo, HsmUser
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.rules.observation import Whose
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.listing.key_count import HighestKeyCount, keeps_changing
 from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedUser
 from hsmctl.token.rules.key_availability import KeyUnavailable
@@ -56,14 +57,6 @@ MUTE = "mute"
 """The cause of a finding about an HSM that has failed although AWS does not say so."""
 NO_COUNTS = "no counts"
 """The cause of a finding about an HSM without a key count, while some keys can be compared only by count."""
-
-
-class EvidenceLevel(StrEnum):
-    """The levels of evidence: AWS's API, a client host without a login, a client host as crypto user."""
-
-    CONTROL = "control"
-    HOST = "host"
-    LOGIN = "login"
 
 
 REPAIRABLE: Mapping[str, tuple[str, ...]] = {

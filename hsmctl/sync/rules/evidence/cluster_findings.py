@@ -28,7 +28,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
     ClusterEvidence,
     EvidenceKind,
-    EvidenceLevel,
     NextStep,
     StepAction,
     SyncFinding,
@@ -39,6 +38,7 @@ from hsmctl.sync.rules.evidence.count_findings import COUNTED, key_count_finding
 from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_findings import key_findings
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.user_findings import missed_clue, user_findings, with_admin_steps
 from hsmctl.token.rules.login_advice import reset_command
 

@@ -20,7 +20,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     Certainty,
     ClusterEvidence,
     EvidenceKind,
-    EvidenceLevel,
     NextStep,
     StepAction,
     SyncFinding,
@@ -28,6 +27,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.user_findings import explains_user_counts
 
 COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}

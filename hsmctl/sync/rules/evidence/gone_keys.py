@@ -19,14 +19,9 @@ from hsmctl.host.rules.user import FULL
 from hsmctl.state.rules.note_values import Absence, KeyCheck, OwnedKeys, OwnerListing
 from hsmctl.state.rules.notes import OWNED_KEYS, Unreadable
 from hsmctl.state.rules.observation import Memory, Observation, SeenKey, Subject, Topic, keys_of
-from hsmctl.sync.rules.evidence.cluster_evidence import (
-    ClusterEvidence,
-    EvidenceKind,
-    EvidenceLevel,
-    SyncFinding,
-    SyncSeverity,
-)
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceKind, SyncFinding, SyncSeverity
 from hsmctl.sync.rules.evidence.key_events import handle_of
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.sightings import LOG_DELAY, seen_key
 
 DELETE_USER = "CN_DELETE_USER"

@@ -20,8 +20,9 @@ from hsmctl.state.rules.note_values import MissingTimes, StoredKeyDigests
 from hsmctl.state.rules.notes import KEY_DIGESTS, MISSING_TIMES, Note, Unreadable
 from hsmctl.state.rules.observation import Memory, Observation, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import unclosed_problems
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel, KeyPast
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, KeyPast
 from hsmctl.sync.rules.evidence.key_events import handle_of, logged_keys
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.sightings import KeyIndex, seen_key
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 

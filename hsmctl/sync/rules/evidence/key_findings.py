@@ -27,7 +27,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     ClueSource,
     ClusterEvidence,
     EvidenceKind,
-    EvidenceLevel,
     KeyPast,
     NextStep,
     StepAction,
@@ -37,6 +36,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING, KeyLocation, KeyLocator
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.rules.key_name import ambiguous_labels
 

@@ -37,13 +37,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     GONE,
     ClusterEvidence,
     EvidenceKind,
-    EvidenceLevel,
     SyncFinding,
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.host_results import failed_hosts
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.sightings import key_sightings, seen_key, with_problem_ids
 from hsmctl.sync.rules.evidence.stored_findings import to_details
 from hsmctl.sync.rules.listing.key_scope import UnlistedReason

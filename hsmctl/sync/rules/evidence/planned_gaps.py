@@ -8,8 +8,9 @@ from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.cluster.rules.planned_change import PlannedChange
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 
 def has_gap(evidence: ClusterEvidence) -> bool:

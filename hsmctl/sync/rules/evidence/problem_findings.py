@@ -26,7 +26,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     Clue,
     ClueSource,
     EvidenceKind,
-    EvidenceLevel,
     NextStep,
     StepAction,
     SyncFinding,
@@ -36,6 +35,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT, find_unlabelled
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.observed import is_about_anchor, is_cluster_problem
 from hsmctl.sync.rules.evidence.sightings import LOG_DELAY, gone_value_holders
 from hsmctl.sync.rules.evidence.stored_findings import from_details

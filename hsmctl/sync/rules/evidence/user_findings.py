@@ -24,7 +24,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     ClueSource,
     ClusterEvidence,
     EvidenceKind,
-    EvidenceLevel,
     NextStep,
     StepAction,
     SyncFinding,
@@ -33,6 +32,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.count_history import CountHistory
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 _TROUBLE_PHRASES = {
     UserDefect.ROLE: "has different roles on the HSMs",

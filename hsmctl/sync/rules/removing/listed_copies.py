@@ -14,14 +14,10 @@ from hsmctl.cluster.rules.count_gaps import FRESH
 from hsmctl.host.rules.user import FULL, HsmUser, UserDefect
 from hsmctl.state.rules.observation import RECENT, Observation, SeenKey, StoredFinding, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
-from hsmctl.sync.rules.evidence.cluster_evidence import (
-    ClusterEvidence,
-    EvidenceKind,
-    EvidenceLevel,
-    SyncSeverity,
-)
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceKind, SyncSeverity
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import MISSING
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.sightings import KeyIndex, seen_key
 from hsmctl.sync.rules.evidence.unlisted_owners import last_unlisted_owners
 

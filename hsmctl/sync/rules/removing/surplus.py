@@ -32,7 +32,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     SURPLUS,
     EvidenceKind,
-    EvidenceLevel,
     NextStep,
     StepAction,
     SyncFinding,
@@ -40,6 +39,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     format_minute,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.unlisted_owners import lacked_keys
 from hsmctl.sync.rules.removing.decision import LeavingHsm
 from hsmctl.sync.rules.removing.last_copy import CopyAtRisk

@@ -32,13 +32,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     Certainty,
     EvidenceKind,
-    EvidenceLevel,
     SyncFinding,
     SyncSeverity,
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.failure_owners import whose_access
 from hsmctl.sync.rules.evidence.key_findings import find_unlabelled
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED, count_keys, stored_finding
 from hsmctl.sync.rules.evidence.sightings import key_sightings, with_problem_ids
 from hsmctl.sync.rules.evidence.stored_findings import from_details
