@@ -27,6 +27,8 @@ STORED_BY_EARLIER_RELEASES = {
 
 def operands_of(node):
     match node:
+        case ast.Compare(ops=[ast.Is() | ast.IsNot()]):  # compares objects, not texts
+            return []
         case ast.Compare():
             return [node.left, *node.comparators]
         case ast.Call(func=ast.Attribute(attr=method)) if method in SEARCHES:
