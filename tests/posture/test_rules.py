@@ -1,5 +1,6 @@
 """Every rule with good and bad facts; what could not be read is unknown, and a waiver ends."""
 
+from annotationlib import Format, get_annotations
 from collections.abc import Mapping
 from dataclasses import fields, replace
 from datetime import date, timedelta
@@ -499,7 +500,10 @@ def test_a_problem_of_status_breaks_only_a_rule_that_is_about_its_cause(topic, c
     assert outcomes(results({"status": status(problem)}), PostureOutcome.BROKEN) == rules
 
 
-@pytest.mark.parametrize("name", [fact.name for fact in fields(ClusterFacts) if fact.type.startswith("Outcome")])
+@pytest.mark.parametrize(
+    "name",
+    [name for name, kind in get_annotations(ClusterFacts, format=Format.STRING).items() if kind.startswith("Outcome")],
+)
 def test_what_could_not_be_read_about_a_cluster_is_unknown(name: str) -> None:
     denied: dict[str, Any] = {name: Failed(Denied("iam:X denied", "no policy", "have it allowed"))}
     found = results(denied)

@@ -1,8 +1,9 @@
 """Each rule for a cluster's status: what is bad, what is ok, and that missing data is never ok."""
 
 import math
+from annotationlib import Format, get_annotations
 from collections.abc import Mapping, Sequence
-from dataclasses import fields, replace
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -109,7 +110,14 @@ def test_a_healthy_cluster_has_an_ok_finding_for_every_topic() -> None:
     assert exit_code([found], []) is ExitCode.OK
 
 
-@pytest.mark.parametrize("name", [each.name for each in fields(Facts) if each.type.startswith(("Outcome", "Failed"))])
+@pytest.mark.parametrize(
+    "name",
+    [
+        name
+        for name, kind in get_annotations(Facts, format=Format.STRING).items()
+        if kind.startswith(("Outcome", "Failed"))
+    ],
+)
 def test_a_fact_that_could_not_be_read_is_unknown_never_ok(name: str) -> None:
     denied: dict[str, Any] = {name: Failed(Denied("kms:X denied", "no policy", "have it allowed"))}
     found = judged(replace(WELL, **denied))
