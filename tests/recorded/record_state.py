@@ -4,6 +4,7 @@
 
 It uses the hsmctl of the interpreter PYTHON. Run it as root in a container that has NGINX and is thrown away, with a
 host name that may be published: it sets up a web server, and works in /srv/hsmctl so that no path names the machine.
+It takes over 15 minutes, because no key counts as lost sooner.
 
     state/        an interrupted operation, a begun initialization, a hold, checks, a refused PIN, a manifest, a
                   posture snapshot, and what the terminal UI remembers
@@ -24,13 +25,18 @@ host name that may be published: it sets up a web server, and works in /srv/hsmc
                   The bucket also has a login that was refused on a runner, whose state folder is gone
     repair/       the state folder of a `hsm replace --repair` that was killed before its deletion, and its lab
     dead/         a lab with a dead HSM that has the last copy of a key, and the state folder of the machine that has
-                  changed a password without it, and has noted its last counts in a refused repair
+                  changed a password without it, and has noted its last counts in a repair that kept it
+    kept/         a lab with a dead HSM that counted no more keys than the other, and the state folder of the repair
+                  that has kept it beside its replacement
+    gone/         a lab whose HSMs all lack a key, and a machine after the first check that missed it (`gone`), after
+                  the check that called it lost (`lost`), and after the dismissal (`dismissed`)
     owners/       a lab in which AWS has replaced an HSM, and a team whose machines have found a wrong CA (`monitor`,
                   which has the roster), a refused password of their own (`laptop`) and a wrong CA on `local` (`runner`)
     unresolved/   a lab, and machines that have seen a surplus on an HSM that has left since (`surplus`), a host that
                   did not connect (`connection`) or start its library (`library`), and a restore test that failed,
                   passed and failed again (`drills`); `renewal` has replaced a certificate that was valid for a day,
-                  and `hidden` has seen the surplus beside a listed key that other HSMs lacked
+                  and `hidden` has seen the surplus beside a listed key that other HSMs lacked; `expiry` has
+                  imported key material into two KMS keys for a week, and has dismissed the warning about one
     config.toml   a configuration with every key
 """
 
@@ -80,7 +86,10 @@ UNRESOLVED = ENVIRONMENT | {
     "HSMCTL_STATE_HOME": str(HOME / "unresolved" / "state"),
     "HSMCTL_LAB_HOME": str(HOME / "unresolved" / "lab"),
 }
-LABS = (ENVIRONMENT, UP, INCIDENT, REPAIR, DEAD, OWNERS, UNRESOLVED)
+KEPT = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "kept" / "state"), "HSMCTL_LAB_HOME": str(HOME / "kept" / "lab")}
+GONE = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "gone" / "gone"), "HSMCTL_LAB_HOME": str(HOME / "gone" / "lab")}
+LABS = (ENVIRONMENT, UP, INCIDENT, REPAIR, DEAD, OWNERS, UNRESOLVED, KEPT, GONE)
+SECONDS_UNTIL_LOST = 15 * 60
 UP_COMMAND = (
     "cluster up orders --hsms 2 --allow-single-az cheaper --retention 30 --tag owner=payments"
     " --sink secretsmanager:hsm/admin --second-sink ssm:/hsm/admin2 --confirm orders"
@@ -101,14 +110,17 @@ def main() -> None:
     HOME.mkdir(mode=0o700)
     try:
         shutil.copy(CONFIG, HOME)
+        missed_at = miss_a_key(program)
         leave_unresolved_problems(program)
         leave_owned_findings(program)
         begin_repair(program)
         leave_dead_hsm(program)
+        leave_kept_hsm(program)
         leave_incident(program)
         use(program)
         run(program, "lab", "down")
         begin_cluster_up(program)
+        confirm_the_loss(program, missed_at)
         keep(target, str(Path(python).resolve().parents[0]), str(Path(python).parents[1]))
     finally:
         for lab in LABS:
@@ -270,6 +282,7 @@ def leave_unresolved_problems(program: list[str]) -> None:
     lose_a_surplus(program)
     fail_host_tests(program)
     renew_a_certificate(program)
+    import_expiring_material(program)
     fail_restore_tests(program)
     run(program, "lab", "down", env=UNRESOLVED)
     shutil.rmtree(UNRESOLVED["HSMCTL_STATE_HOME"])
@@ -334,6 +347,15 @@ def renew_a_certificate(program: list[str]) -> None:
     Path(renewed).unlink()
 
 
+def import_expiring_material(program: list[str]) -> None:
+    """Let a machine note two expiries of key material in KMS, and dismiss one."""
+    machine = unresolved_on("expiry")
+    run(program, "key", "generate", "AES", "--label", "archive-kek", "--extractable", env=machine)
+    for alias in ("archive", "unused"):
+        run(program, "kms", "key", "import", "--from", "archive-kek", "--alias", alias, "--expires", "7d", env=machine)
+    run(program, "sync", "dismiss", "alias/unused", "--reason", "nobody needs it", env=machine)
+
+
 def fail_restore_tests(program: list[str]) -> None:
     """Leave a failed restore test that a later one has rechecked, and a failed one of a newer backup."""
     machine = unresolved_on("drills")
@@ -378,8 +400,40 @@ def leave_dead_hsm(program: list[str]) -> None:
     run(program, "lab", "fault", "inject", "hsm-degraded", "--hsm", hsm, env=DEAD)
     name_password("sam", "ssm:/hsm/sam", HOME / "dead")
     run(program, "user", "change-password", "sam", "--allow-disconnected", "it has leaked", codes=(6,), env=DEAD)
-    run(program, "hsm", "replace", hsm, "--repair", "--confirm", hsm[-6:], codes=(5,), env=DEAD)
+    run(program, "hsm", "replace", hsm, "--repair", "--confirm", hsm[-6:], codes=(6,), env=DEAD)
     run(program, "lab", "down", env=DEAD)
+
+
+def leave_kept_hsm(program: list[str]) -> None:
+    """Leave a repair that has added an HSM, and had no proof for deleting the dead one."""
+    run(program, "lab", "up", "--hsms", "2", "--azs", "2", "--seed-keys", "2", env=KEPT)
+    hsm = run(program, "hsm", "list", "-o", "name", env=KEPT).split()[-1]
+    run(program, "lab", "fault", "inject", "node-down", "--hsm", hsm, env=KEPT)
+    run(program, "lab", "fault", "inject", "hsm-degraded", "--hsm", hsm, env=KEPT)
+    run(program, "hsm", "replace", hsm, "--repair", "--update-clients", "--confirm", hsm[-6:], codes=(6,), env=KEPT)
+    run(program, "lab", "down", env=KEPT)
+
+
+def miss_a_key(program: list[str]) -> float:
+    """Let a machine list a key, and then miss it on every HSM; return when. The lab goes on running."""
+    run(program, "lab", "up", "--hsms", "2", "--azs", "2", "--seed-keys", "2", env=GONE)
+    run(program, "sync", "check", "--via", "login", env=GONE)
+    for hsm in run(program, "hsm", "list", "-o", "name", env=GONE).split():
+        run(program, "lab", "fault", "inject", "key-missing", "--hsm", hsm, "--key", "db-kek-000", env=GONE)
+    run(program, "sync", "check", "--via", "login", env=GONE)
+    return time.time()
+
+
+def confirm_the_loss(program: list[str], missed_at: float) -> None:
+    """Let a copy of that machine call the key lost, and a copy of this one dismiss the loss."""
+    folder = HOME / "gone"
+    time.sleep(max(0, missed_at + SECONDS_UNTIL_LOST - time.time()))
+    shutil.copytree(folder / "gone", folder / "lost")
+    run(program, "sync", "check", "--via", "login", codes=(1,), env=GONE | {"HSMCTL_STATE_HOME": str(folder / "lost")})
+    shutil.copytree(folder / "lost", folder / "dismissed")
+    dismissing = GONE | {"HSMCTL_STATE_HOME": str(folder / "dismissed")}
+    run(program, "sync", "dismiss", "lost-keys", "--reason", "nobody needs it", env=dismissing)
+    run(program, "lab", "down", env=GONE)
 
 
 def begin_password_changes(program: list[str]) -> None:

@@ -18,7 +18,7 @@ from hsmctl.lab.folder import LabFolder
 
 RELEASES = (
     *("0.1.0-1", "0.1.0-2", "0.1.0-3", "0.1.0-4"),
-    *("0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0"),
+    *("0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0", "0.12.0"),
 )
 """Oldest first. Four commits were released as 0.1.0; the manual's page `releasing` names them."""
 RECORDED_IN = "/srv/hsmctl"

@@ -1,12 +1,15 @@
-"""A repair that an earlier version began is finished, and a dead HSM that it kept for a last copy stays."""
+"""A repair that an earlier version began is finished, and a dead HSM that it kept stays."""
 
+import json
 from pathlib import Path
 
 import pytest
 from recorded.play import Entry
-from recorded.stored_copy import RECORDED_IN, answer, continued_since, copy_of, move_journal, start_lab
+from recorded.stored_copy import RECORDED_IN, answer, continued_since, copy_of, move_journal, start_lab, stored_since
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.change.rules.operation import operations
+from hsmctl.sync.rules.advice.situation import KeptHsm, earlier_actions
 
 pytestmark = pytest.mark.extended
 
@@ -42,3 +45,36 @@ def test_the_noted_last_counts_keep_a_dead_hsm(folder: Path, tmp_path: Path) -> 
     assert "1 more key" in repair["err"]
     assert removal["code"] == ExitCode.CONFLICT, removal["out"] + removal["err"]
     assert "1 more key" in removal["out"]
+
+
+@pytest.mark.parametrize("folder", stored_since("0.12.0"), ids=lambda path: path.name)
+@pytest.mark.parametrize("lab", ["kept", "dead"])
+def test_the_journal_says_which_hsm_a_repair_has_kept_and_why(folder: Path, lab: str) -> None:
+    records = [json.loads(line) for line in (folder / lab / "state" / "journal.jsonl").read_text().splitlines()]
+    past = list(operations(records))
+    (ending,) = [operation for operation in past if KeptHsm.of(operation.plan.steps[-1].inputs).kept]
+    kept = KeptHsm.of(ending.plan.steps[-1].inputs)
+    assert kept.why_kept
+    assert kept.kept_advice
+    actions = earlier_actions(records, past)[ending.target]
+    assert list(actions.kept_at) == [kept.kept]
+    assert [purchase.replaces for purchase in actions.purchases if purchase.replaces] == [kept.kept]
+
+
+@pytest.mark.parametrize("folder", continued_since("0.12.0"))
+def test_a_kept_hsm_is_a_warning_and_stays_until_its_loss_is_accepted(folder: Path, tmp_path: Path) -> None:
+    with copy_of(folder / "kept", tmp_path / "kept", f"{RECORDED_IN}/kept") as player:
+        start_lab(player, code=ExitCode.UNKNOWN)  # the HSM stays dead
+        assert not answer(player, "journal verify")["problems"]
+        states = {hsm["hsm_id"]: hsm["state"] for hsm in answer(player, "hsm list")}
+        (kept_id,) = [hsm_id for hsm_id, state in states.items() if state == "degraded"]
+        (cluster,) = answer(player, "status --no-reach", ExitCode.NO)["clusters"]
+        about_it = [(each["severity"], each["brief"]) for each in cluster["findings"] if each["about"] == kept_id]
+        assert ("warning", "failed HSM kept") in about_it
+
+        repair = f"hsm replace {kept_id} --repair --confirm {kept_id[-6:]}"
+        _, repeated = player.run(Entry(f"hsmctl {repair}"))
+        assert repeated["code"] == ExitCode.PARTIAL, repeated["out"] + repeated["err"]
+        assert {hsm["hsm_id"] for hsm in answer(player, "hsm list")} == states.keys()
+        answer(player, f"{repair} --allow-last-copy test")
+        assert {hsm["hsm_id"] for hsm in answer(player, "hsm list")} == states.keys() - {kept_id}

@@ -1,10 +1,11 @@
-"""A surplus, failed tests of a host and of a backup, and a replaced certificate, as an earlier version stored them."""
+"""What an earlier version stored of a surplus, failed tests, a replaced certificate and expiring key material."""
 
 import json
 from collections.abc import Collection, Iterator, Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
+from recorded import play
 from recorded.play import Entry, Player
 from recorded.stored_copy import RECORDED_IN, answer, continued_since, copy_of, start_lab, stored_since
 
@@ -14,6 +15,7 @@ from hsmctl.cluster.rules.past_drills import PastDrill, past_drills, unresolved_
 from hsmctl.host.rules.client_check import LIBRARY, ClientAspect
 from hsmctl.state.io.history_file import SqliteHistory
 from hsmctl.state.recall import recall
+from hsmctl.state.rules.kms_expiries import expiries_observation, noted_at, stored_expiries
 from hsmctl.state.rules.observation import Observation
 from hsmctl.state.rules.open_problems import OpenProblem, unclosed_problems
 from hsmctl.state.rules.roster import Roster
@@ -130,3 +132,29 @@ def test_a_replaced_certificate_can_be_stored_again_even_after_it_has_expired(st
     answer(stored, f"key cert import {saved} --key releases --replace", variables=machine)
     answer(stored, "key cert export releases --out exported.pem", variables=machine)
     assert (stored.folder / "exported.pem").read_text() == saved.read_text()
+
+
+@pytest.mark.parametrize("stored", stored_since("0.12.0"), indirect=True, ids=lambda path: path.name)
+def test_the_expiries_of_key_material_are_read_whole(stored: Player) -> None:
+    observations = observations_on(stored, "expiry")
+    expiries = stored_expiries(observations)
+    recorded_at = noted_at(observations)
+    assert {expiry.name: expiry.is_due(recorded_at) for expiry in expiries} == {
+        "alias/archive": True,
+        "alias/unused": False,
+    }
+    for expiry in expiries:
+        assert abs(expiry.expires - recorded_at - timedelta(days=7)) < timedelta(hours=1)
+        assert "archive-kek" in expiry.source
+        assert expiry.source_cluster == drills_of(stored)[0].cluster_id
+    rewritten = expiries_observation(expiries, recorded_at).details
+    as_stored = [seen.details for seen in observations if seen.details.keys() == rewritten.keys()][-1]
+    assert not play.missing(dict(as_stored), dict(rewritten))
+
+
+@pytest.mark.parametrize("stored", continued_since("0.12.0"), indirect=True)
+def test_expiring_key_material_is_shown_unless_it_was_dismissed(stored: Player) -> None:
+    """It `expires` for a week after the recording, and has `expired` from then on."""
+    status = failing_status(stored, "expiry")
+    assert "key material of KMS key alias/archive expire" in status
+    assert "alias/unused" not in status
