@@ -35,7 +35,7 @@ from typing import Any
 HERE = Path(__file__).parent
 DATA = HERE.parent / "data" / "recorded"
 FILES = DATA / "files"
-LAST_RELEASE = DATA / "0.11.0"
+LAST_RELEASE = DATA / "0.12.0"
 RECORDS = ("commands.txt", "services.txt", "cluster_up.txt")
 """The files of `LAST_RELEASE` that have command lines. Each is run against a lab of its own."""
 VARIES = "<varies>"
