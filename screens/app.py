@@ -344,7 +344,7 @@ class HsmctlApp(SessionApp):
             return
         self._show_contexts(opened)
 
-    def on_context_completed(self, event: "ContextCompleted") -> None:  # noqa: UP037 - Textual evaluates it
+    def on_context_completed(self, event: ContextCompleted) -> None:
         """Switch to the context that the user has prepared for a new cluster, and open the wizard there."""
         self._show_contexts(OpenedContexts((event.connection,)))
         self.action_new()

@@ -174,7 +174,7 @@ def _known_value(command: Command, option: str) -> str:
     return next((value for value in values if not isinstance(value, Blank)), "")
 
 
-async def open_fix(screen: "DataScreen", runner: "CommandRunner", action: FixAction) -> None:  # noqa: UP037
+async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction) -> None:
     """Open the plan, form or window of a fix, or show and copy it if only a shell can run it.
 
     A hold or its release is always confirmed in a window, although the fix supplies the reason.

@@ -74,14 +74,14 @@ def ask_to_release(screen: DataScreen, suggested_reason: str) -> None:
     screen.app.push_screen(window, partial(_release_hold, screen, cluster))
 
 
-async def _put_hold(screen: "DataScreen", cluster: "Cluster", reason: str | None) -> None:  # noqa: UP037
+async def _put_hold(screen: DataScreen, cluster: Cluster, reason: str | None) -> None:
     """Put the cluster on hold. `reason` is None if the window was cancelled; nothing happens without one."""
     if reason:
         put_hold = partial(screen.session.connection.use(ClusterHolds).put, cluster.cluster_id, reason)
         await _apply_hold_change(screen, put_hold, f"{_cluster_title(cluster)} is on hold")
 
 
-async def _release_hold(screen: "DataScreen", cluster: "Cluster", reason: str | None) -> None:  # noqa: UP037
+async def _release_hold(screen: DataScreen, cluster: Cluster, reason: str | None) -> None:
     """Release the cluster's hold. `reason` is None if the window was cancelled; nothing happens without one."""
     if reason:
         release_hold = partial(screen.session.connection.use(ClusterHolds).release, cluster.cluster_id, reason)

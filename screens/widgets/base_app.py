@@ -5,9 +5,13 @@ the right screen. It also decides how the app ends after a bug or a lost termina
 parts of Textual's `App`.
 """
 
+from annotationlib import Format
+from functools import partial
+from inspect import signature
 from signal import SIGHUP
 from typing import TYPE_CHECKING
 
+from textual import _callback
 from textual._context import active_message_pump
 from textual.app import App, ScreenStackError
 from textual.css.query import NoMatches
@@ -27,6 +31,10 @@ from hsmctl.screens.widgets.theme import DARK, THEMES, mixed_colours
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
+
+# Textual counts the parameters of each handler and callback. That would evaluate their annotations, and crash on a name
+# that only the type checker imports.
+vars(_callback)["signature"] = partial(signature, annotation_format=Format.FORWARDREF)
 
 
 class BaseApp[Result](App[Result]):

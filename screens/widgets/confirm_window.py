@@ -733,7 +733,7 @@ class ConfirmWindow(Window[Plan | None]):
     def _apply_with_passwords(self, complaint: str = "") -> None:
         """Ask for the new passwords that are missing; once all are there, test them and close with the plan."""
 
-        def go_on(answers: "dict[SecretQuestion, Secret] | None") -> None:  # noqa: UP037 - Textual evaluates it
+        def go_on(answers: dict[SecretQuestion, Secret] | None) -> None:
             self._new_passwords.update(answers or {})
             self._apply.label = self._apply_label
             self._next_note.update(self._next_text)

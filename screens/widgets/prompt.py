@@ -92,12 +92,12 @@ class FilterLine(Horizontal):
         """Move the cursor among the matching rows."""
         self._table.action_move(by)
 
-    def on_input_changed(self, event: "Input.Changed") -> None:  # noqa: UP037 - Textual evaluates it
+    def on_input_changed(self, event: Input.Changed) -> None:
         """Filter by the text so far."""
         event.stop()
         self.post_message(self.Changed(event.value))
 
-    def on_input_submitted(self, event: "Input.Submitted") -> None:  # noqa: UP037 - Textual evaluates it
+    def on_input_submitted(self, event: Input.Submitted) -> None:
         """Keep the filter."""
         event.stop()
         self.action_keep()
@@ -226,12 +226,12 @@ class CommandLine(Vertical):
         self._history_index = max(0, min(len(self._history) - 1, self._history_index + by))
         self._set_line(self._history[self._history_index])
 
-    def on_input_changed(self, event: "Input.Changed") -> None:  # noqa: UP037 - Textual evaluates it
+    def on_input_changed(self, event: Input.Changed) -> None:
         """Show the completions."""
         event.stop()
         self._show_completions(event.value)
 
-    def on_input_submitted(self, event: "Input.Submitted") -> None:  # noqa: UP037 - Textual evaluates it
+    def on_input_submitted(self, event: Input.Submitted) -> None:
         """Run the line."""
         event.stop()
         self.action_submit()
