@@ -13,14 +13,18 @@ from dataclasses import replace
 from pathlib import Path
 
 from recorded import play
-from support.fork_server import LATEST_METRICS_ONLY
+from support.fork_server import LATEST_METRICS_ONLY, serving
 
 
 def main() -> int:
     """Play, and record if that is wanted."""
     arguments = parsed()
     entries = play.read(arguments.file)
-    with tempfile.TemporaryDirectory(prefix="hsmctl-") as folder, play.player(Path(folder), arguments.python) as player:
+    with (
+        serving(with_moto=True),
+        tempfile.TemporaryDirectory(prefix="hsmctl-") as folder,
+        play.player(Path(folder), arguments.python) as player,
+    ):
         player.environment[LATEST_METRICS_ONLY] = "1"  # as in the tests that replay the record
         found = [told(entry, *player.run(entry), times=arguments.times) for entry in entries]
     pairs = list(zip(entries, found, strict=True))
@@ -38,7 +42,9 @@ def parsed() -> argparse.Namespace:
     parser.add_argument("file", type=Path)
     parser.add_argument("--record", action="store_true", help="record the commands that have no answer yet")
     parser.add_argument("--vary", action="store_true", help="mark what differs as varying; for the recorded version")
-    parser.add_argument("--with", dest="python", default=sys.executable, help="the Python of another hsmctl")
+    parser.add_argument(
+        "--with", dest="python", default=sys.executable, help="another hsmctl's Python; the lab is ours"
+    )
     parser.add_argument("--times", action="store_true", help="print each command's time and processor time")
     return parser.parse_args()
 
