@@ -49,6 +49,7 @@ if TYPE_CHECKING:  # it loads paramiko
 
 _STILL_DIFFERENT = "still_different"
 _HOLD_REASON = "HSMs disagree about a key"
+"""A stored hold is recognized by this text, so it is part of the format."""
 
 
 class RepairAction(StrEnum):
