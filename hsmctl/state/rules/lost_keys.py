@@ -71,21 +71,39 @@ def lost_key_of(finding: StoredFinding) -> SeenKey:
         return SeenKey(label=finding.name)
 
 
-def may_be_same(first: SeenKey, second: SeenKey) -> bool:
-    """Return whether a listing and a baseline can mean the same key. An empty class or check value is unknown."""
+def _may_be_same(first: SeenKey, second: SeenKey) -> bool:
+    """Return whether a listing and a baseline mean one key by a label. An empty class or check value is unknown."""
     pairs = ((first.object_class, second.object_class), (first.check_value, second.check_value))
-    return first.label == second.label and all(one == other or not (one and other) for one, other in pairs)
+    return all(one == other or not (one and other) for one, other in pairs)
+
+
+class KeysByLabel:
+    """Lost keys, among which those of another report are found quickly, also if there are thousands."""
+
+    def __init__(self, keys: Iterable[SeenKey]) -> None:
+        self._keys: dict[str, list[SeenKey]] = {}
+        for key in keys:
+            self._keys.setdefault(key.label, []).append(key)
+
+    def find(self, key: SeenKey) -> SeenKey | None:
+        """Return the first that may be this key."""
+        return next((other for other in self._keys.get(key.label, ()) if _may_be_same(key, other)), None)
+
+    def remove(self, key: SeenKey) -> None:
+        """Take out a key that `find` has returned."""
+        self._keys[key.label].remove(key)
 
 
 def with_twins(dismissed: Sequence[StoredFinding], findings: Iterable[StoredFinding]) -> list[StoredFinding]:
     """Return the dismissed findings, and those in which a listing or a baseline reports the same lost keys."""
-    keys = {cause: [lost_key_of(loss) for loss in dismissed if loss.cause == cause] for cause in _TWIN_CAUSES}
-    others = (finding for finding in findings if finding.cause in _TWIN_CAUSES and finding not in dismissed)
-    twins = (
-        finding
-        for finding in others
-        if any(may_be_same(lost_key_of(finding), key) for key in keys[_TWIN_CAUSES[finding.cause]])
+    keys = {
+        cause: KeysByLabel(lost_key_of(loss) for loss in dismissed if loss.cause == cause) for cause in _TWIN_CAUSES
+    }
+    dismissed_ids = {finding.problem_id for finding in dismissed}
+    others = (
+        finding for finding in findings if finding.cause in _TWIN_CAUSES and finding.problem_id not in dismissed_ids
     )
+    twins = (finding for finding in others if keys[_TWIN_CAUSES[finding.cause]].find(lost_key_of(finding)))
     return [*dismissed, *twins]
 
 

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from datetime import datetime
-from functools import partial
+from functools import cache, partial
 from typing import NamedTuple
 
 from hsmctl.base.errors import HsmctlError
@@ -20,7 +20,7 @@ from hsmctl.cluster.rules.audit_log import TOMBSTONE, AuditEntry
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.cluster.rules.log_search import LogSearch, key_and_user_searches
 from hsmctl.connection import Service
-from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, ExpectedBy, dismissed_keys, lost_key_of, may_be_same
+from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, ExpectedBy, KeysByLabel, dismissed_keys, lost_key_of
 from hsmctl.state.rules.note_values import Absence, KeyCheck, OwnedKeys
 from hsmctl.state.rules.notes import OWNED_KEYS, Unreadable
 from hsmctl.state.rules.observation import CLOCKS_APART, Memory, Observation, SeenKey, Sighting, StoredFinding
@@ -102,11 +102,12 @@ class GoneKeys(Service):
             _logger.info("the dismissals were not read: %s", error)
             return owned
 
-        def is_dismissed(absence: Absence, key: SeenKey) -> bool:
-            later = (record for record in records if datetime.fromisoformat(record["at"]) >= absence.since)
-            return any(may_be_same(key, other) for other in dismissed_keys(later, [cluster_id], ExpectedBy.BASELINE))
+        @cache
+        def dismissed_since(since: datetime) -> KeysByLabel:
+            later = (record for record in records if datetime.fromisoformat(record["at"]) >= since)
+            return KeysByLabel(dismissed_keys(later, [cluster_id], ExpectedBy.BASELINE))
 
-        return owned.without(is_dismissed)
+        return owned.without(lambda absence, key: dismissed_since(absence.since).find(key) is not None)
 
     def _search_overdue(
         self, cluster_id: str, owned: OwnedKeys, owners: Collection[str], check: KeyCheck, deadline: float | None

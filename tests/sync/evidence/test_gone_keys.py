@@ -475,6 +475,20 @@ def test_one_dismissal_also_ends_the_report_of_a_baseline(world, baseline, compa
     assert "db-kek-000" not in world.type("status --all").out
 
 
+@pytest.mark.parametrize(("options", "line_count"), [("", 11), ("-o wide", 30)])
+def test_a_dismissal_of_many_keys_names_them_all_only_if_asked(world, options, line_count):
+    many = [replace(KEY, label=f"old-{n}", reference=f"0x{n:016x}", check_value=f"0x{n}") for n in range(100, 130)]
+    world.hold(*KEYS, *many)
+    world.check()
+    world.hold(*KEYS)
+    world.check()
+    assert world.checks(4)[-1].code == 1
+    dismissal = world.type(f"sync dismiss lost-keys --reason retired {options}")
+    assert len(dismissal.out.splitlines()) == line_count
+    assert ("Also dismissed 20 more problems." in dismissal.out) == (not options)
+    assert world.is_quiet(3)
+
+
 def test_a_dismissal_leaves_another_key_with_that_label(world, baseline):
     world.hold(replace(KEY, check_value="0xabcdef", reference="0x63"), *KEYS)
     world.check()

@@ -7,8 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
-from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, ExpectedBy, dismissed_keys, dismissed_loss_ids, may_be_same
-from hsmctl.state.rules.observation import SeenKey
+from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, ExpectedBy, KeysByLabel, dismissed_keys, dismissed_loss_ids
 from hsmctl.sync.rules.checking.baseline import BaselineChanges, BaselineKey, KeyFate, KeyPool
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.key_record import key_of_inputs
@@ -27,7 +26,7 @@ def explain_losses(
     later_records = [record for record in records if datetime.fromisoformat(record["at"]) >= changes.taken_at]
     own_changes = _OwnChanges(later_records, replicas)
     dismissed_ids = dismissed_loss_ids(later_records, cluster_ids)
-    listed_losses = list(dismissed_keys(later_records, cluster_ids, ExpectedBy.LISTING))
+    listed_losses = KeysByLabel(dismissed_keys(later_records, cluster_ids, ExpectedBy.LISTING))
     new_keys = KeyPool(changes.new_keys)
 
     explained = {}
@@ -44,11 +43,10 @@ def explain_losses(
     return replace(changes, differences=differences, new_keys=tuple(new_keys.unmatched.elements()))
 
 
-def _take_listed_loss(listed_losses: list[SeenKey], key: BaselineKey, names: Sequence[Identity]) -> bool:
+def _take_listed_loss(listed_losses: KeysByLabel, key: BaselineKey, names: Sequence[Identity]) -> bool:
     """Return whether the key is among those that a listing had reported, and take it out: each explains one key."""
-    forms = [key._replace(identity=name).as_listed for name in names]
-    for listed in listed_losses:
-        if any(may_be_same(listed, form) for form in forms):
+    for name in names:
+        if listed := listed_losses.find(key._replace(identity=name).as_listed):
             listed_losses.remove(listed)
             return True
     return False
