@@ -64,9 +64,10 @@ def defer_imports() -> None:
         sys.set_lazy_imports("all")
 
 
-def _may_defer(importer: str, imported: str, _names: object) -> bool:
+def _may_defer(importer: str | None, imported: str, _names: object) -> bool:
+    """Decide about one import. Code that a library runs with `exec` can have no module, and so no `importer`."""
     package = imported.partition(".")[0]
-    return importer.startswith("hsmctl.") and (package == "hsmctl" or package in sys.stdlib_module_names)
+    return (importer or "").startswith("hsmctl.") and (package == "hsmctl" or package in sys.stdlib_module_names)
 
 
 def _prepare_output(stream: io.TextIOWrapper) -> io.TextIOWrapper:
