@@ -18,6 +18,10 @@ from types import FrameType
 from hsmctl import __version__
 
 _LOADED_AT = time.monotonic()
+_FIRST_COLLECTION = 400_000
+"""The number of new objects before the first garbage collection. Imports make fewer, and almost none is garbage."""
+_LATER_COLLECTIONS = 50_000
+"""The same between later ones. With Python's default, they take a tenth of the time of a long list."""
 
 
 def main() -> None:
@@ -36,7 +40,8 @@ def main() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout = _prepare_output(sys.stdout)
     _set_variables_for_unknown_user()
-    gc.set_threshold(50_000)  # with the default of 700, collections take a tenth of the time of a long list
+    gc.set_threshold(_FIRST_COLLECTION)
+    gc.callbacks.append(_collect_sooner)
     defer_imports()
     try:
         from hsmctl.app.root import run
@@ -52,6 +57,11 @@ def main() -> None:
         os.kill(os.getpid(), signal.SIGPIPE)
     finally:
         gc.freeze()  # skips the garbage collection at exit, which takes a tenth of a second once botocore is loaded
+
+
+def _collect_sooner(_phase: str, _statistics: object) -> None:
+    """From the first garbage collection on, keep the garbage of a long run small. The UI asks for even less."""
+    gc.set_threshold(min(gc.get_threshold()[0], _LATER_COLLECTIONS))
 
 
 def defer_imports() -> None:

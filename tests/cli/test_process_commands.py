@@ -58,6 +58,18 @@ def test_cluster_list_loads_nothing_for_changes_policies_or_wide_characters(
     assert run.stdout == "False\n"
 
 
+def test_a_long_run_collects_garbage_sooner_than_the_start(environ: dict[str, str]) -> None:
+    code = (
+        "import atexit, gc; from hsmctl.__main__ import main\n"
+        "atexit.register(lambda: print(gc.get_threshold()[0], gc.collect(), gc.get_threshold()[0]))\n"
+        "main()"
+    )
+    command = [sys.executable, "-c", code, "config", "path"]
+    run = subprocess.run(command, env=environ, capture_output=True, text=True, check=True)
+    first, _, later = map(int, run.stdout.splitlines()[-1].split())
+    assert later == 50_000 < first
+
+
 def test_version_does_not_import_click(environ: dict[str, str]) -> None:
     code = "import sys; from hsmctl.__main__ import main; sys.argv = ['hsmctl', '--version']; main(); "
     code += "print('click' in sys.modules)"
