@@ -31,6 +31,7 @@ def _quote_values(template: Template, quote: Callable[[str], str]) -> str:
 def _words(value: object, format_spec: str, quote: Callable[[str], str]) -> str:
     if isinstance(value, Template):
         return _quote_values(value, quote)
-    if isinstance(value, Iterable) and not isinstance(value, str):
+    has_own_text = type(value).__str__ is not object.__str__  # a string, or a network, which is iterable too
+    if isinstance(value, Iterable) and not has_own_text:
         return " ".join(_words(element, format_spec, quote) for element in value)
     return quote(format(value, format_spec))

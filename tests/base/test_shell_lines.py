@@ -13,6 +13,7 @@ from support.prompt_shell import words_at_prompt
 from hsmctl.base.command import AwsCommand, Blank, ShellCommand, ShellContext
 from hsmctl.base.shell_lines import posix_line, shell_line
 from hsmctl.base.stored_commands import restore_advice, store_advice
+from hsmctl.net.rules.cidr import Cidr
 
 ROOT = Path(__file__).parents[2]
 QUOTING = {"shell_word", "shlex.quote", "shlex.join", "quote", "join"}
@@ -43,6 +44,7 @@ def test_sh_and_shlex_read_a_value_as_one_word(value):
         (t"chmod {0o600:o} {Path('/a b')}", "chmod 600 '/a b'"),
         (t"echo {'a'!r}", "echo " + shlex.quote("'a'")),
         (t"rm {['a b', 'c']} {('d',)}", "rm 'a b' c d"),
+        (t"route {Cidr.parse('10.0.0.0/30')}", "route 10.0.0.0/30"),
         (t"ls{t''} {t'-l {"a b"}'}", "ls -l 'a b'"),
         (t"env {[t'{name}={"a b"}' for name in 'AB']}", "env A='a b' B='a b'"),
     ],
