@@ -15,9 +15,10 @@ from hsmctl.base.json_encoding import json_value
 from hsmctl.state.io.history_file import SqliteHistory
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.lost_keys import ExpectedBy, dismissed_keys, lost_key_of
+from hsmctl.state.rules.note_values import OwnedKeys
 from hsmctl.state.rules.observation import Memory
 from hsmctl.state.rules.open_problems import unclosed_problems
-from hsmctl.sync.rules.evidence.gone_keys import OWNED_KEYS, OwnedKeys, stored_keys
+from hsmctl.sync.rules.evidence.gone_keys import stored_keys
 
 pytestmark = pytest.mark.extended
 
@@ -54,7 +55,7 @@ def test_the_listing_and_the_gone_key_are_read_whole(stored: Player) -> None:
     assert (absence.owner, [key.label for key in absence.keys]) == ("ops_cu", [KEY])
     assert "tls-web-001" in followed.listings["ops_cu"].lines
     observations = memory_on(stored, "gone").observations
-    details = [seen.details[OWNED_KEYS] for seen in observations if OWNED_KEYS in seen.details][-1]
+    details = [seen.details["owned_keys"] for seen in observations if "owned_keys" in seen.details][-1]
     assert not play.missing(details, json.loads(json.dumps(json_value(followed))))
 
 
