@@ -138,7 +138,7 @@ def _return_values(text: str, lines: _Lines) -> Iterator[str]:
     """The names of the return values in a text."""
     yield from (name for name in _NAME.findall(lines.having("CKR_")) if name in _NUMBERS)
     yield from (f"CKR_PIN_{state.upper()}" for state in _PIN_IN_WORDS.findall(lines.having("PIN ")))
-    numbers = [_as_int(number) for number in dict.fromkeys(_candidate_numbers(text, lines))]
+    numbers = [_as_int(number) for number in _candidate_numbers(text, lines)]
     yield from (NAMES[number] for number in numbers if number in NAMES)
     yield from (f"CKR_VENDOR_DEFINED + 0x{number - VENDOR_DEFINED:X}" for number in numbers if _is_vendor(number))
 
@@ -151,9 +151,11 @@ def _candidate_numbers(text: str, lines: _Lines) -> Iterator[str]:
     words = text.split(maxsplit=20)
     if all(map(_BARE_NUMBER.fullmatch, words)):
         yield from words
+    yielded = set()  # a log repeats its errors, and judging a line is slow
     for line in lines.all:
         for word, number in _NUMBER_AFTER_KEYWORD.findall(line):
-            if _may_be_return_value(number, word, line):
+            if number not in yielded and _may_be_return_value(number, word, line):
+                yielded.add(number)
                 yield number
 
 
