@@ -61,7 +61,7 @@ _all_users_option = click.option(
 )
 
 
-type _CliReports = Reports | Doubt
+type _CliReports = Reports | Doubt  # as an alias, so that help loads neither module
 
 
 class _UnfilteredListing(NamedTuple):
