@@ -151,7 +151,7 @@ class _Parts:
         self.cloudhsm = CloudHsmService(lab, vpc, self.fleet, self.clock, configuration.options.delay)
         self.clients = client_hosts(lab, configuration.network_plan)
         client_groups = tuple(host.plan.client_id("sg") for host in self.clients if host.plan.topology.has_group)
-        self.workload = Workload(lab, self.fleet, configuration.options)
+        self.workload = Workload(lab, self.fleet, self.audit, configuration.options)
         self.sampler = MetricSampler(
             self.cloudhsm.clusters,
             self.fleet.counts,

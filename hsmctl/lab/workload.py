@@ -11,6 +11,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,6 +20,7 @@ from hsmctl.lab.client.connection import Disconnected, HsmConnection, HsmRefusal
 from hsmctl.lab.configuration import Options
 from hsmctl.lab.context import CRYPTO_USER, OTHER_USER
 from hsmctl.lab.folder import LabFolder
+from hsmctl.lab.hsm.audit_log import AuditTrail
 from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.hsm.object_file import CKO_SECRET_KEY
 
@@ -44,7 +46,8 @@ _log = logging.getLogger(__name__)
 class Workload:
     """Runs one application for each of two crypto users, if the lab's options ask for them."""
 
-    def __init__(self, lab: LabFolder, fleet: Fleet, options: Options) -> None:
+    def __init__(self, lab: LabFolder, fleet: Fleet, audit: AuditTrail, options: Options) -> None:
+        self._audit = audit
         self._lab = lab
         self._fleet = fleet
         self._options = options
@@ -75,6 +78,7 @@ class Workload:
                 cluster,
                 lambda: self._addresses(cluster_id),
                 self._options.copy_time,
+                log_session_key=partial(self._log_session_key, user),
             )
             threading.Thread(
                 target=self._run_application, args=(application,), name=f"workload {user}", daemon=True
@@ -97,6 +101,12 @@ class Workload:
         while not self._stopping.wait(max(0.0, due - time.monotonic())):
             due = time.monotonic() + random.expovariate(steps_per_second)
             application.step()
+
+    def _log_session_key(self, user: str, address: str) -> None:
+        """An HSM's process reports only token keys, but CloudHSM logs session keys too."""
+        for hsm in self._fleet.hsms():
+            if hsm.place.address == address:
+                self._audit.log_session_key(hsm.place, user)
 
     def _addresses(self, cluster_id: str) -> list[str]:
         """Return the addresses of the cluster's HSMs whose process is running and not frozen."""
@@ -133,7 +143,10 @@ class Application:
         cluster: SdkClusterEntry,
         addresses: Callable[[], Sequence[str]],
         copy_time: float,
+        *,
+        log_session_key: Callable[[str], None],
     ) -> None:
+        self._log_session_key = log_session_key
         self._user = user
         self._password = password
         self._cluster = cluster
@@ -166,6 +179,7 @@ class Application:
                 return
             self._create_or_delete_job_key(session.connection)
             session.connection.ask("bench", handle=session.key_handle, seconds=0.001, **_ENCRYPT_ARGUMENTS)
+            self._log_session_key(session.connection.host)
             session.connection.ask("use", key=self._master_key, **_ENCRYPT_ARGUMENTS)
         except HsmRefusal as refusal:
             _log.warning("%s: %s refused: %s", self._user, session.connection.host, refusal)

@@ -29,7 +29,7 @@ def audit_logs(cluster):
 def test_two_users_create_use_and_delete_keys_on_every_hsm(cluster):
     deadline = time.monotonic() + 60
     while not all(
-        {"CN_GENERATE_KEY", "CN_TOMBSTONE_OBJECT"} <= {logged.opcode for logged in entries}
+        {"CN_GENERATE_KEY", "CN_TOMBSTONE_OBJECT", "CN_DESTROY_OBJECT"} <= {logged.opcode for logged in entries}
         for entries in audit_logs(cluster).values()
     ):
         assert time.monotonic() < deadline

@@ -8,6 +8,7 @@ its own stream, which is named after the cluster and holds JSON.
 
 import json
 import os
+import secrets
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -69,6 +70,7 @@ _OPCODES: Mapping[str, str] = {
     "extract": "CN_EXTRACT_MASKED_OBJECT_USER (0xf0)",
     "close session": "CN_CLOSE_SESSION",
     "destroy": "CN_TOMBSTONE_OBJECT",
+    "destroy session key": "CN_DESTROY_OBJECT (0x11)",
     "begin backup": "CN_BACKUP_BEGIN",
     "end backup": "CN_BACKUP_END",
 }
@@ -135,6 +137,12 @@ class AuditTrail:
         """
         for name in event["names"]:
             self._append(place, _OPCODES["extract"], _key_details([name]), by=event["user"])
+
+    def log_session_key(self, place: HsmPlace, user: str) -> None:
+        """Log a session key that an application has unwrapped and destroyed. No other HSM gets it."""
+        details = _key_details([secrets.token_hex(16)])
+        for step in ("unwrap", "destroy session key"):
+            self._append(place, _OPCODES[step], details, by=user)
 
     def handle(self, place: HsmPlace, event: Mapping[str, Any]) -> None:
         """Log an event of an HSM process, if CloudHSM logs such events.
