@@ -103,6 +103,9 @@ class Cloud(FakePlane):
         """For each HSM that AWS has begun to replace unasked, the id of the new one."""
         self.first_metrics_after = 10 * MINUTE
         """How long after it has become ACTIVE a successor is first measured."""
+        self.minutes_between_counts = 1
+        self.range_reads = []
+        """The length of each time for which the lowest and highest counts were asked for."""
         self._number = 0
         self._deletions = Counter()
         for name, cluster_id, size in (("orders", "cluster-a2b3c4d5e6f", 3), ("billing", "cluster-g2h3i4j5k6l", 2)):

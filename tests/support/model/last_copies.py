@@ -8,7 +8,8 @@ from support.model.timeline import DAY, HOUR, MINUTE
 from support.model.true_cluster import CRYPTO_USER, OWNERS, USERS
 from support.model.walk import walking
 
-UNLISTED_KEYS = ("kek-5", "kek-6")
+UNLISTED_KEYS = LACKED, SOLE = ("kek-5", "kek-6")
+CONFIRM = "--confirm 4d5e6f"
 _SETTINGS = SETTINGS | {"unlisted user": replace(SETTINGS["plain"], has_unlisted_owner=True)}
 
 
@@ -51,9 +52,13 @@ def all_get_new_user(scene):
         scene.cluster.record(hsm_id, "CN_CREATE_CO", "cu_new")
 
 
-def others_get_new_key(scene):
+def others_get_unlisted_key(scene):
+    return others_get_new_key(scene, scene.cluster.key_makers[-1])
+
+
+def others_get_new_key(scene, owner=OWNERS[0]):
     first, *rest = _others(scene)
-    label = scene.cluster.create_key(first, OWNERS[0])
+    label = scene.cluster.create_key(first, owner)
     for hsm_id in rest:
         scene.cluster.hsms[hsm_id].keys[label] = scene.cluster.hsms[first].keys[label]
         scene.cluster.record(hsm_id)
@@ -90,7 +95,25 @@ def hides_logs(scene):
     scene.cloud.obstacles.add("logs denied")
 
 
+def is_copied(scene):
+    for label in scene.cluster.owners:
+        scene.cluster.repair(label)
+
+
+def returns(scene):
+    scene.cluster.set_dead(scene.faulty, is_dead=False)
+
+
+def remove(scene, options=""):
+    return scene.run(f"hsm remove {scene.faulty} {options} {CONFIRM}")
+
+
+def dismiss(scene):
+    return scene.run(f"sync dismiss {scene.faulty} --cluster orders --reason accepted")
+
+
 PAUSE = waits(10 * MINUTE)
+HALF_HOUR = waits(30 * MINUTE)
 _USER = USERS[-1]
 _ENDS = {
     "works": (),
@@ -229,8 +252,8 @@ SAFE = {
 
 
 @contextmanager
-def playing(setting, *events):
-    with walking(_SETTINGS[setting]) as walk:
+def playing(setting, *events, **noise):
+    with walking(replace(_SETTINGS[setting], **noise)) as walk:
         scene = FaultyScene(walk)
         scene.cloud.before_deletion = lambda *_: None
         scene.cloud.timeline.sleep(2 * HOUR)

@@ -344,13 +344,15 @@ def _library_of(host, sound_library):
 
 
 @contextmanager
-def working_team(seed=0, *, shares_state=True, reads_each_hsm=True, has_unlisted_owner=False):
+def working_team(seed=0, *, shares_state=True, reads_each_hsm=True, has_unlisted_owner=False, **noise):
+    """`noise` are the fields of `Setting` about applications and counts."""
     setting = Setting(
         seed=seed,
         shares_state=shares_state,
         is_late=True,
         reads_each_hsm=reads_each_hsm,
         has_unlisted_owner=has_unlisted_owner,
+        **noise,
     )
     with walking(setting) as walk:
         walk.cloud.before_deletion = lambda *_: None

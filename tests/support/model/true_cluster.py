@@ -4,6 +4,7 @@ import re
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import count, islice
+from random import Random
 
 from support.host.memory_clients import ADMIN_PASSWORD, Stored
 from support.model.timeline import HOUR, LONG_AGO, MINUTE, moment
@@ -18,6 +19,9 @@ ITEM_NAME = re.compile(r"\b(?:kek-\d+|tmp-\d+|cu_[a-z]+)\b")
 CRYPTO_USER = Stored("crypto-user", ADMIN_PASSWORD)
 _BUSY_SECONDS = 20 * MINUTE
 """Of a long pause, applications work only in this last part."""
+LONGEST_COPY = 14 * MINUTE
+_LONGEST_CATCHING_UP = 25 * MINUTE
+_SESSION_KEY_HANDLE = 1 << 20
 
 
 @dataclass(frozen=True)
@@ -70,6 +74,7 @@ class TrueCluster:
         self._timeline = timeline
         self._chance = chance
         self._handles = count(5)
+        self._temporary_handles = count(1000)
         keys = {f"kek-{handle}": KeyCopy(handle, OWNERS[handle % 2]) for handle in range(1, 5)}
         users = {"admin": Stored("admin", ADMIN_PASSWORD), "app_user": Stored("internal(APPLIANCE_USER)", "")}
         users |= dict.fromkeys(USERS, CRYPTO_USER)
@@ -97,6 +102,10 @@ class TrueCluster:
         self.obstacles = set()
         self.policy_faults = set()
         self.is_busy = False
+        self.is_noisy = False
+        self.copied_at = LONG_AGO
+        """When the last copy ends that takes more than a minute."""
+        self._noise = Random(f"noise {cluster_id} {chance.getstate()[1][1]}")
         self._temporary_keys = []
 
     @property
@@ -165,7 +174,22 @@ class TrueCluster:
         if source is None or any(source is hsm and hsm.is_dead for hsm in self.hsms.values()):
             source = self._chance.choice(members or [self._backup])
         self.hsms[hsm_id] = TrueHsm(dict(source.keys), dict(source.users))
+        if self.is_noisy and members:
+            self._catch_up_slowly(hsm_id)
         self.record(hsm_id, "CN_RESTORE_END")
+
+    def _catch_up_slowly(self, hsm_id):
+        """The backup is older than the keys of the last hour, and AWS copies those one by one."""
+        keys = self.hsms[hsm_id].keys
+        for label in [label for label, at in self.made_at.items() if self._timeline.now - at < HOUR]:
+            if not self.differs(label) and (copy := keys.pop(label, None)):
+                delay = self._noise.uniform(MINUTE, _LONGEST_CATCHING_UP)
+                self._timeline.later(delay, partial(self._copy_to, hsm_id, label, copy))
+
+    def _copy_to(self, hsm_id, label, copy):
+        if hsm_id in self.hsms and label not in self.hsms[hsm_id].keys and self.copies(label):
+            self.hsms[hsm_id].keys[label] = copy
+            self.record(hsm_id, "CN_INSERT_MASKED_OBJECT_USER", label, copy.handle)
 
     def leave(self, hsm_id):
         if hsm_id in self.hsms:
@@ -179,7 +203,7 @@ class TrueCluster:
         self.record(hsm_id)
 
     def create_key(self, hsm_id, owner, prefix="kek"):
-        handle = next(self._handles)
+        handle = next(self._handles if prefix == "kek" else self._temporary_handles)
         label = f"{prefix}-{handle}"
         self.hsms[hsm_id].keys[label] = KeyCopy(handle, owner)
         if prefix == "kek":
@@ -241,9 +265,11 @@ class TrueCluster:
         if not name.startswith("tmp"):
             self.changed_at = now
         if opcode:
-            subject = {"handles": (handle,)} if handle else {"user": name}
-            entry = AuditEntry(at=moment(now), sequence=len(hsm.log), opcode=opcode, code=0, response="", **subject)
-            hsm.log.append(entry)
+            self._log(hsm, opcode, **({"handles": (handle,)} if handle else {"user": name}))
+
+    def _log(self, hsm, opcode, **subject):
+        at = moment(self._timeline.now)
+        hsm.log.append(AuditEntry(at=at, sequence=len(hsm.log), opcode=opcode, code=0, response="", **subject))
 
     def keep_busy(self, changes_an_hour):
         """Let applications create and delete keys from now on."""
@@ -257,3 +283,37 @@ class TrueCluster:
         rest = max(0, self._timeline.wakes_at - self._timeline.now - _BUSY_SECONDS)
         pause = rest + self._chance.expovariate(changes_an_hour / HOUR)
         self._timeline.later(pause, partial(self.keep_busy, changes_an_hour))
+
+    def be_noisy(self):
+        """From now on an application uses session keys and short-lived keys, and a new HSM catches up slowly."""
+        self.is_noisy = True
+        self._repeat(self._use_session_key, 2 * MINUTE)
+        self._repeat(self._use_short_lived_key, 20 * MINUTE)
+
+    def copy_slowly(self, label):
+        """Most copies take seconds, and one in five up to 14 minutes.
+
+        No slow copy begins within ten minutes of another: a chain of them has the counts of a lost key.
+        """
+        is_slow = self._noise.random() < 1 / 5 and self._timeline.now > self.copied_at + 10 * MINUTE
+        seconds = self._noise.uniform(0.02, LONGEST_COPY if is_slow else 2)
+        if seconds > MINUTE:
+            self.copied_at = max(self.copied_at, self._timeline.now + seconds)
+        self._timeline.later(seconds, partial(self.repair, label))
+
+    def _repeat(self, work, mean_pause):
+        if self.reached:
+            work(self._noise.choice(self.reached))
+        rest = max(0, self._timeline.wakes_at - self._timeline.now - _BUSY_SECONDS)
+        self._timeline.later(rest + self._noise.expovariate(1 / mean_pause), partial(self._repeat, work, mean_pause))
+
+    def _use_session_key(self, hsm_id):
+        hsm = self.hsms[hsm_id]
+        self._log(hsm, "CN_LOGIN", user=OWNERS[0])
+        for opcode in ("CN_UNWRAP_KEY", "CN_DESTROY_OBJECT"):
+            self._log(hsm, opcode, handles=(_SESSION_KEY_HANDLE,))
+
+    def _use_short_lived_key(self, hsm_id):
+        label = self.create_key(hsm_id, self._noise.choice(self.key_makers), "tmp")
+        self.copy_slowly(label)
+        self._timeline.later(self._noise.uniform(MINUTE, 30 * MINUTE), lambda: self.delete(label, self.hsms))

@@ -84,6 +84,9 @@ class Setting:
     reads_each_hsm: bool = False
     is_late: bool = False
     """Whether counts and logs arrive minutes late."""
+    minutes_between_counts: int = 1
+    is_noisy: bool = False
+    """As `TrueCluster.be_noisy` makes the first cluster."""
     changes_an_hour: int = 0
     owners: tuple[tuple[str, ...], ...] = (OWNERS, OWNERS[:1])
     """The crypto users of each machine."""
@@ -156,6 +159,9 @@ class Walk:
         if setting.has_unlisted_owner:
             for cluster in self.clusters:
                 cluster.add_unlisted_owner(setting.unlisted_owner)
+        self.cloud.minutes_between_counts = setting.minutes_between_counts
+        if setting.is_noisy:
+            self.clusters[0].be_noisy()
         if setting.changes_an_hour:
             self.clusters[0].keep_busy(setting.changes_an_hour)
         self.cloud.timeline.sleep(HOUR)

@@ -1,5 +1,6 @@
 """The cells of the table of outcomes: which there are, how one is played, and its line."""
 
+import re
 from itertools import product
 from typing import NamedTuple
 
@@ -79,7 +80,9 @@ class Outcome(NamedTuple):
 def play(cell):
     fault = FAULTS[cell.fault]
     job = JOBS[cell.command]
-    with site_of(SHAPES[cell.shape], has_spare=job.has_spare, may_be_parked=job.parks) as site:
+    shape = SHAPES[cell.shape]
+    noise = {"is_noisy": True, "minutes_between_counts": shape.minutes_between_counts}
+    with site_of(shape, has_spare=job.has_spare, may_be_parked=job.parks, **noise) as site:
         judge = CellJudge(site, fault, job)
         _reach_moment(site, fault, job, judge, cell.moment)
         faulty_count = _faulty_count(site, fault) if judge.fault_lasts else 0
@@ -144,7 +147,7 @@ def _reach_moment(site, fault, job, judge, moment):
         site.wait(25 * HOUR)
         _replace_last_hsm(site)
     if job.begins_parked:
-        parking = site.run(f"{PARK_LINE} --allow-unequal night --confirm {site.cluster.cluster_id[-6:]}")
+        parking = _park(site)
         assert not site.cluster.hsms, f"the cell tests nothing, because the parking was refused:\n{parking.err}"
         site.wait(8 * HOUR)
     if is_met_by_command:
@@ -152,6 +155,16 @@ def _reach_moment(site, fault, job, judge, moment):
     if moment == PLANNED:
         _begin_with_first_step(site, fault, judge)
     judge.fault_lasts = moment in (DURING, PLANNED)
+
+
+def _park(site):
+    """A cured fault may need its dismissal first."""
+    line = f"{PARK_LINE} --allow-unequal night --confirm {site.cluster.cluster_id[-6:]}"
+    parking = site.run(line)
+    if dismissal := re.search(r"sync dismiss hsm-\w+", parking.err):
+        site.run(f"{dismissal[0]} --reason cured --cluster orders")
+        return site.run(line)
+    return parking
 
 
 def _begin_with_first_step(site, fault, judge):

@@ -30,6 +30,12 @@ DECLARED = (
     ),
     Declared(
         Rule.WOLF,
+        "(missing (counted )?key|last (counted )?copy( dies)?|new key on one HSM|dead HSM|mute HSM)/(cured|later)/.*",
+        "accept the loss of any key that cannot be listed",
+        "after 25 minutes out of step, equal counts do not show that the keys are the same. A dismissal ends that",
+    ),
+    Declared(
+        Rule.WOLF,
         "last copy dies/(cured|later)/.*/(key store|no login)",
         "--allow-last-copy",
         "equal counts do not show that an unlisted key was copied: the others can have got another meanwhile",
@@ -49,7 +55,7 @@ DECLARED = (
     Declared(
         Rule.ENDS,
         "last counted copy/after the plan/replace/key store",
-        "timed out",
+        "timed out|counted fewer keys",
         "status first sends to AWS Support. The operation can be resumed once the counts are equal again",
     ),
     Declared(

@@ -69,8 +69,9 @@ class Follower(Paster):
         return ran
 
     def situation(self, line):
-        """A check is worth repeating with other HSMs."""
-        return line.startswith(("sync check", "client", "hsm wait")) and tuple(self._site.cluster.hsms)
+        """A check is worth repeating with other HSMs, and after a slow copy."""
+        cluster = self._site.cluster
+        return line.startswith(("sync check", "client", "hsm wait")) and (*cluster.hsms, cluster.copied_at)
 
     def paste(self, line):
         ran = super().paste(line)

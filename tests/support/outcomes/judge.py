@@ -5,7 +5,7 @@ from enum import StrEnum
 
 from support.model.timeline import MINUTE
 
-_LOSS = re.compile(r"(may be lost|is lost|would destroy|--allow-last-copy).{0,30}")
+_LOSS = re.compile(r"(may be lost|is lost|would destroy|--allow-last-copy|accepts? the loss of any).{0,30}")
 _KEY_STORE_LOSS = "delete the key store"
 _REFUSED_BY_AWS = re.compile(r"cloudhsm:CreateHsm|AWS refuses|HSM creation failed|not authorized")
 _SHOWN_WITHIN = 15 * MINUTE
@@ -60,11 +60,14 @@ class CellJudge:
         self.note_truth()
         site = self._site
         was_shown = self._whole_since is not None and site.cloud.timeline.now - self._whole_since >= _SHOWN_WITHIN
+        began_at = site.cloud.timeline.now
         ran = run()
         self.note_truth()
         printed = ran.out + ran.err
         is_readable = "metrics denied" not in site.cloud.obstacles
-        if was_shown and is_readable and self._whole_since is not None and (loss := self._loss_in(printed)):
+        is_copying = site.cluster.copied_at > began_at - _SHOWN_WITHIN
+        is_known_whole = was_shown and is_readable and not is_copying and self._whole_since is not None
+        if is_known_whole and (loss := self._loss_in(printed)):
             self.broken.setdefault(Rule.WOLF, f"{line}: {loss}")
         return ran
 

@@ -7,6 +7,7 @@ from itertools import count
 from support.model.stored_problems import without_passwords
 from support.model.team import FIRST_HOST, SECOND_HOST, Member, working_team
 from support.model.timeline import HOUR
+from support.model.true_cluster import USERS
 from support.outcomes.network import network_of, source_of
 from support.sample_cluster import ZONES
 
@@ -24,6 +25,7 @@ class Shape:
     has_login: bool = True
     has_source: bool = False
     shares_state: bool = False
+    minutes_between_counts: int = 1
 
     @property
     def lists_all_keys(self):
@@ -40,7 +42,7 @@ SHAPES = {
         Shape("2 hosts", ZONES[:2], hosts=(FIRST_HOST, SECOND_HOST)),
         Shape("key store", ZONES[:2], has_key_store=True),
         Shape("no login", ZONES, has_login=False),
-        Shape("source", ZONES, has_source=True),
+        Shape("source", ZONES, has_source=True, minutes_between_counts=5),
         Shape("shared state", ZONES[:2], shares_state=True),
     )
 }
@@ -133,8 +135,15 @@ class Site:
         return machine
 
 
+def give_mfa(site):
+    for hsm_id in site.cluster.hsms:
+        site.cluster.alter(USERS[-1], hsm_id, mfa=True)
+    passwords = {user: place for user, place in site.laptop.context.passwords.items() if user != USERS[-1]}
+    site.settings.update(crypto_users=USERS[1:-1], passwords=passwords, count_only_users=USERS[-1:])
+
+
 @contextmanager
-def site_of(shape, *, has_spare=False, may_be_parked=False):
+def site_of(shape, *, has_spare=False, may_be_parked=False, **noise):
     """With `has_spare`, the first AZ has one more HSM than the settings ask for."""
-    with working_team(shares_state=shape.shares_state) as team:
+    with working_team(shares_state=shape.shares_state, **noise) as team:
         yield Site(team, shape, has_spare=has_spare, may_be_parked=may_be_parked)

@@ -19,7 +19,8 @@ HIDDEN_FAULTS = "faults that something else hid for a time"
 UNPAGED_FAULTS = "faults that ended before a page was due"
 DISMISSALS = "pages that awaited a dismissal"
 NEEDLESS_DISMISSALS = "of these, pages without any fault of a key or user"
-COUNTED_APART = (DECLARED_LOSSES, HIDDEN_FAULTS, UNPAGED_FAULTS, DISMISSALS, NEEDLESS_DISMISSALS)
+JOB_DISMISSALS = "jobs that needed a dismissal after a fault"
+COUNTED_APART = (DECLARED_LOSSES, HIDDEN_FAULTS, UNPAGED_FAULTS, DISMISSALS, NEEDLESS_DISMISSALS, JOB_DISMISSALS)
 
 
 class Verdict(NamedTuple):
@@ -47,6 +48,7 @@ class YearJudge:
         self._clusters = cloud.true
         self._doubted_at = {}
         """By cluster, when there last was a fault during which an HSM left that may have had a key of its own."""
+        self._undismissed_counts = Counter()
         self._awaiting_pages = set()
         self._false_pages = set()
         self._unnamed_ids = set()
@@ -55,6 +57,14 @@ class YearJudge:
         fault.began_at = self._timeline.now
         fault.start_clock(fault.began_at)
         self.troubles.append(fault)
+        self._undismissed_counts[fault.cluster] += 1
+
+    def judge_dismissal(self, cluster, refusal):
+        """A routine job may ask for one dismissal for each fault that its cluster has had."""
+        self.counts[JOB_DISMISSALS] += 1
+        self._undismissed_counts[cluster] -= 1
+        if self._undismissed_counts[cluster] < 0:
+            self._count(FALSE_PAGES, "dismissal", refusal)
 
     @property
     def faults(self):

@@ -149,6 +149,11 @@ class Operator:
             stopped_ids = self.open_operations(cluster)
             ran = self.run(f"operation resume {stopped_ids[0]}" if stopped_ids else line, cluster)
             self._job_cluster = None
+            dismissal = re.search(r"sync dismiss hsm-\w+", ran.err)
+            if dismissal and not any(fault.cluster is cluster for fault in year.judge.lasting_faults):
+                year.judge.judge_dismissal(cluster, ran.err)
+                self.run(f"{dismissal[0]} --reason cured --cluster {cluster.name}", cluster)
+                continue
             if ran.code == 0 or year.has_trouble(cluster):
                 return ran.code == 0
             year.events["refused tries of a job"] += 1

@@ -55,7 +55,7 @@ BUGS = {
     ),
     "the guard passes a last copy": Bug(
         "sync/removing/last_copy_search.py",
-        "copies = tuple(dict.fromkeys((*self.decision.copies_at_risk(self._began), *unproven)))",
+        "copies = tuple(dict.fromkeys((*self.decision.copies_at_risk(self._began), *self._unproven)))",
         "copies = ()",
         LOST_KEYS,
         "deletion",

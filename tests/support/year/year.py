@@ -49,7 +49,6 @@ class Year:
             self.judge.conditions += conditions_of(self, cluster)
         self.cloud.before_deletion = self.judge.judge_deletion
         self.cloud.harms.exempt.add(Harm.LAST_COPY)  # the year's judge counts them, and knows the declared ones
-        team.orders.keep_busy(12)
 
     @property
     def now(self):
@@ -229,7 +228,7 @@ class Year:
 
 @contextmanager
 def ordinary_year(seed):
-    with working_team(seed, reads_each_hsm=seed % 2 == 0, has_unlisted_owner=True) as team:
+    with working_team(seed, reads_each_hsm=seed % 2 == 0, has_unlisted_owner=True, is_noisy=True) as team:
         yield Year(team, seed)
 
 
