@@ -20,6 +20,7 @@ WORD = "4d5e6f"
 ACCEPTED = "--allow-last-copy test"
 ADD = f"hsm add orders --zone {ZONES[0]}"
 UNPARK = "cluster scale orders --to 3"
+SCALE_DEGRADED = "cluster scale orders --to 2 --allow-degraded test"
 ANOTHER_ZONE = re.compile("; (or use|for) another AZ.*")
 ERRORS = [INTERNAL_FAILURE, SERVICE_ERROR, INVALID_REQUEST, "ThrottlingException"]
 
@@ -230,7 +231,7 @@ def come_back_degraded(scene):
 def test_a_taken_address_is_given_up_in_a_degraded_cluster_too():
     with playing("plain") as scene:
         scene.cloud.taken_addresses = set(come_back_degraded(scene))
-        ran = scene.run(f"{UNPARK} --allow-degraded test")
+        ran = scene.run(SCALE_DEGRADED)
         assert len(addresses(scene)) == 3, ran.err
 
 
@@ -239,8 +240,8 @@ def test_a_degraded_cluster_that_refuses_orders_for_a_while_keeps_its_address(la
     with playing("plain") as scene:
         old_addresses = come_back_degraded(scene)
         scene.cloud.order_errors = [INVALID_REQUEST, INVALID_REQUEST, last_error]
-        scene.run(f"{UNPARK} --allow-degraded test")
-        scene.run(f"{UNPARK} --allow-degraded test")
+        scene.run(SCALE_DEGRADED)
+        scene.run(SCALE_DEGRADED)
         assert addresses(scene) == old_addresses
 
 
@@ -401,7 +402,7 @@ def test_one_hsm_in_another_zone_is_enough_for_an_hsm_that_counts_fewer_keys():
         waits(30 * MINUTE)(scene)
         printed = scene.run("sync check orders").out
         assert "hsm add" not in printed
-        assert f"to remove {scene.faulty}" in printed
+        assert f"next: hsmctl sync dismiss {scene.faulty} " in printed
 
 
 def test_the_hsm_that_was_added_for_a_mute_one_is_named_once_it_is_needless():

@@ -79,6 +79,8 @@ class FinalSize(Inputs):
     """How many HSMs the cluster should have by then."""
     allow_degraded: str | None = None
     """The reason for counting a DEGRADED HSM among them."""
+    uncounted: tuple[str, ...] | None = None
+    """The HSMs that had failed when the scaling was planned, and are not among them."""
 
 
 def hsm_deletions(steps: Iterable[Step]) -> list[HsmDeletion]:
@@ -113,9 +115,10 @@ def unexpected_size(step: Step, cluster: Cluster) -> StepResults:
     wanted = FinalSize.of(step.inputs)
     if wanted.total is None:
         return {}
-    hsms = existing_hsms(cluster)
+    uncounted_ids = wanted.uncounted or ()
+    hsms = [hsm for hsm in existing_hsms(cluster) if hsm.hsm_id not in uncounted_ids]
     results = {}
-    if degraded_ids := degraded_hsms(cluster):
+    if degraded_ids := [hsm_id for hsm_id in degraded_hsms(cluster) if hsm_id not in uncounted_ids]:
         results[_DEGRADED] = " ".join(degraded_ids)
     if len(hsms) != wanted.total:
         results[_SIZE] = f"{pluralize(len(hsms), 'HSM')}, not {wanted.total}"
