@@ -65,6 +65,8 @@ def with_resuming_advice(check: Precondition, operation_id: str) -> Precondition
     """Say that the override of a failed check belongs to `operation resume`; repeating the command could buy twice."""
     if check.met or not check.waiver or check.marks.shows_loss:
         return check
+    if check.waiver == LAST_COPY_WAIVER:  # no printed command accepts a loss
+        return replace(check, fix=check.fix + "; then: " + Command("operation resume", operation_id, cluster=None))
     resume = Command("operation resume", operation_id, cluster=None, options={check.waiver: Blank("REASON")})
     return replace(check, fix=check.fix + "; to override it: " + resume)
 

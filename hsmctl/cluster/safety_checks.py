@@ -26,7 +26,7 @@ from hsmctl.cluster.host_views import HostViews
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.metrics import LONGEST_RETENTION, AwsMetrics
 from hsmctl.cluster.rules import safety_checks
-from hsmctl.cluster.rules.count_gaps import SETTLED, latest_common_counts, latest_hsm_counts, select_recent
+from hsmctl.cluster.rules.count_gaps import SETTLED, end_of_copy, latest_common_counts, latest_hsm_counts, select_recent
 from hsmctl.cluster.rules.safety_checks import UNREAD_LIFE, Removal, removal_of
 from hsmctl.cluster.rules.staying import HealthReports, HostView, HsmLife, expect_life, judge_life, staying_hsms
 from hsmctl.connection import Service
@@ -40,6 +40,8 @@ KEY_COUNT_METRIC = "HsmKeysTokenOccupied"
 UNHEALTHY = "HsmUnhealthy"
 
 _NEW_METRICS_WITHIN = timedelta(minutes=10)
+_NEW_COUNTS_WITHIN = timedelta(minutes=20)
+"""Counts may come only every five minutes, they arrive late, and now and then one is missing."""
 _NEW_HEALTH = "CloudWatch to show that the HSMs work, which takes a few minutes"
 _ALWAYS = (SafetyCheck.SETTLED, SafetyCheck.KEY_STORE, SafetyCheck.SIZE, SafetyCheck.ZONES)
 _WITH_HEALTH = frozenset({SafetyCheck.KEY_STORE, SafetyCheck.SIZE, SafetyCheck.ZONES})
@@ -200,14 +202,23 @@ class SafetyChecks(Service):
         if is_due:
             removal = replace(removal, life=self.life(cluster, is_due=True))
         (check,) = self.check_removal(cluster, removal, [key], {key: precondition.waived})
+        may_wait = key is SafetyCheck.COUNTS and not precondition.marks.is_preview
+        deadline = self.clock.now() + 2 * SETTLED
+        while may_wait and not check.met and self.clock.now() < deadline and self._may_be_copying(cluster):
+            PROGRESS.debug("waiting for AWS to copy a new key")
+            self.clock.sleep(max(1.0, self.connection.poll_interval))
+            (check,) = self.check_removal(cluster, removal, [key], {key: precondition.waived})
         if not check.met and removal.life.missed_at and self.await_life(cluster):
             return self._recheck(precondition, results)
         return check
 
+    def _may_be_copying(self, cluster: Cluster) -> bool:
+        return end_of_copy(value_or(self._key_counts(cluster), {}), self.clock.now()) is not None
+
     def await_counts(self, cluster: Cluster, since: datetime) -> None:
-        """Wait up to ten minutes until each working HSM has a key count from after `since`."""
+        """Wait up to twenty minutes until each working HSM has a key count from after `since`."""
         working_ids = {hsm.hsm_id for hsm in staying_hsms(cluster, (), self.failures(cluster).failed_ids)}
-        deadline = self.clock.monotonic() + _NEW_METRICS_WITHIN.total_seconds()
+        deadline = self.clock.monotonic() + _NEW_COUNTS_WITHIN.total_seconds()
         late_ids: Collection[str] = ()
         while True:
             samples = self._key_counts(cluster)

@@ -261,7 +261,8 @@ def test_a_resume_takes_the_override_of_a_check_that_fails_now(world):
     scenes.hosts_follow(world)
     resume = interrupt(world, REPLACE, number=4)
     scenes.LAST_COPY(world)
-    assert f"{resume.partition(' --')[0]} --allow-last-copy REASON" in run(world, resume).err
+    hint = f"--allow-last-copy REASON if you accept the loss; then: hsmctl {resume.partition(' --')[0]}"
+    assert hint in run(world, resume).err
     happen(world, f"{resume} --allow-last-copy unused")
     assert HSMS[0] not in hsm_ids(world)
 

@@ -1,7 +1,8 @@
 """From the alarm to a healthy cluster in at most three pasted commands and 350 words, without an override.
 
 A dead HSM takes two such rounds: its repair keeps it, and once AWS has replaced it, the bought HSM is removed. Beside a
-key store, only an override repairs a missing key; `test_journeys_to_green.py` gives it.
+key store, a missing key is repaired only after a dismissal or with an override;
+`test_journeys_to_green.py` gives that.
 
 With -s, the figures are printed.
 """
@@ -77,7 +78,7 @@ def test_a_missing_key_and_then_a_dead_hsm(kind, monkeypatch):
             text = "".join(outputs)
             print(f"{text}{kind}, {fault}: {len(outputs) - 1} commands, {len(text.split())} words")  # noqa: T201
             assert (KEPT in text) is (fault == "node-down")
-            assert {*re.findall(r"--allow-[\w-]+", text)} == ({"--allow-last-copy"} if KEPT in text else set())
+            assert "--allow-" not in text
             before_pending_notes = text.partition("pending change")[0]  # one for each key that is on its way
             assert len(before_pending_notes.split()) <= 350
         remaining_ids = hsmctl("hsm list -o name").text.split()

@@ -16,12 +16,14 @@ from hsmctl.state.rules import notes
 from hsmctl.state.rules.certificates import CertificateKind
 from hsmctl.state.rules.memory_file import unpack_memory
 from hsmctl.state.rules.note_values import (
+    HsmDismissal,
     KeyCheck,
     LastCounts,
     MaterialExpiries,
     MaterialExpiry,
     MissedDeletions,
     MissingTimes,
+    OutOfStep,
     OwnedKeys,
     OwnerListing,
     StoredCertificates,
@@ -96,6 +98,25 @@ EXAMPLES = {
         },
     ),
     notes.HIDDEN_SURPLUS: (True, {"last_counts:beside a missing key:x": True}),
+    notes.OUT_OF_STEP: (
+        OutOfStep(hsm_id="a", other_id="b", until=NOW),
+        {"out_of_step:x": {"hsm_id": "a", "other_id": "b", "since": None, "until": TIME, "was_away": False}},
+    ),
+    notes.HSM_DISMISSAL: (
+        HsmDismissal(at=NOW, lacked=("id",), gap=-1),
+        {
+            "dismissed_hsm:x": {
+                "at": TIME,
+                "has_failed": False,
+                "is_degraded": False,
+                "others_keys": 0,
+                "lacked": ["id"],
+                "gap": -1,
+                "has_gap_narrowed": False,
+                "covers_repair": False,
+            }
+        },
+    ),
     notes.CERTIFICATES: (
         StoredCertificates(kind=CertificateKind.CLIENT, host="x", complete=True, certificates=()),
         {"certificates of x": {"kind": "client", "host": "x", "complete": True, "certificates": []}},
@@ -125,7 +146,15 @@ EXAMPLES = {
     notes.READING_FAILED: ("no python3", {"reading_failed": "no python3"}),
 }
 """A value of each note, and its `details` if it is about "x". A host may have the name of a note."""
-LASTING = {notes.LAST_COUNTS, notes.HIDDEN_SURPLUS, notes.CERTIFICATES, notes.ACCEPTED_CERTIFICATES, notes.KMS_EXPIRIES}
+LASTING = {
+    notes.LAST_COUNTS,
+    notes.HIDDEN_SURPLUS,
+    notes.OUT_OF_STEP,
+    notes.HSM_DISMISSAL,
+    notes.CERTIFICATES,
+    notes.ACCEPTED_CERTIFICATES,
+    notes.KMS_EXPIRIES,
+}
 RETIRED = ("former_hsms ",)
 """The beginnings of names that an earlier release wrote, and that nothing reads."""
 NAMES = {note: name for name, note in vars(notes).items() if isinstance(note, Note)}

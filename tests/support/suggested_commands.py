@@ -32,7 +32,6 @@ _PRINTS_DOCUMENTS = {"help", "--help", "-h", "--help-all", "completion", "metric
 _FINDS_ITS_CLUSTER = ("doctor", "status", "posture", "backup", "kms", "integration", "key copy", "token list")
 """Verbs that need no cluster, although they take one."""
 _CAN_COST_A_KEY = (
-    "allow_last_copy",
     "allow_last_unwrapper",
     "allow_no_backup",
     "allow_old_backup",
@@ -255,6 +254,8 @@ def _unescaped_start(command):
 
 def _choice_fault(command, typed, cluster_count):
     line = parse_words(command.words)
+    if "allow_last_copy" in line.values:
+        return "no printed command accepts the loss of a last copy"
     for name in _CAN_COST_A_KEY:
         if (command.verb, name) == ("kms key delete", "now"):  # a used key is still refused, and KMS waits
             continue

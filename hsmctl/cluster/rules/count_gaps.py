@@ -127,6 +127,33 @@ def latest_counts_despite_failures(samples: Samples, failed_ids: Collection[str]
     return working_counts
 
 
+def end_of_copy(samples: Samples, now: datetime, *, is_listed: bool = False) -> datetime | None:
+    """Return by when the counts will agree again, if they differ only for as long as a copy may take; else None.
+
+    That takes counts from before that time, and a moment at which they were equal.
+
+    Args:
+        is_listed: Whether a listing shows a new key on its way, which the counts may not show yet.
+    """
+    reporting_ids = latest_hsm_counts(select_recent(samples, now))
+    reports = sorted((sample.at, hsm_id, sample.value) for hsm_id in reporting_ids for sample in samples[hsm_id])
+    if not reports or now - reports[0][0] <= SETTLED:
+        return None
+    counted_until = min(samples[hsm_id][-1].at for hsm_id in reporting_ids)
+    latest: dict[str, float] = {}
+    began = None
+    for at, hsm_id, value in reports:
+        latest[hsm_id] = value
+        if len({*latest.values()}) > 1:
+            began = began or at
+        elif at <= counted_until:  # a gap has not ended before every HSM is counted again
+            began = None
+    began = began or (now if is_listed else None)
+    if began is None or began - reports[0][0] <= FRESH or counted_until - began >= SETTLED:
+        return None
+    return max(began + SETTLED, now) + FRESH
+
+
 def is_quiet(counts: Iterable[CountsByMinute]) -> bool:
     """Return whether the counts change so rarely that the gaps of a single minute are meaningful."""
     changes = (sum(earlier != later for earlier, later in pairwise(values.values())) for values in counts)

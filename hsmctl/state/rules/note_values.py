@@ -157,6 +157,37 @@ class LastCounts:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class OutOfStep:
+    """The last time at which an HSM counted fewer keys than another for long, or was away while that one's changed."""
+
+    hsm_id: str
+    other_id: str
+    since: datetime | None = None
+    """When a gap began; None if that was not seen."""
+    until: datetime
+    was_away: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HsmDismissal:
+    """What an operator has accepted about one HSM. A fault that has since ended is no longer in it."""
+
+    at: datetime
+    """It covers the times out of step up to then."""
+    has_failed: bool = False
+    """Whether it had failed, or may have been dead."""
+    is_degraded: bool = False
+    others_keys: int = 0
+    """How many keys the other HSMs had at least, if its own counts could not follow theirs."""
+    lacked: tuple[str, ...] = ()
+    """The ids of the problems of the listed keys that it lacked."""
+    gap: int = 0
+    """By how many keys it was still behind another HSM; negative if it was only ahead."""
+    has_gap_narrowed: bool = False
+    covers_repair: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class StoredCertificates:
     """A `CertificateReading` without its time, which is that of the observation."""
 

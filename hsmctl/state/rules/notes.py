@@ -14,10 +14,12 @@ from hsmctl.base.json_encoding import json_value
 from hsmctl.base.typed_json import StoredForm, read_as
 from hsmctl.state.rules.note_values import (
     KEY_DIGESTS_FORM,
+    HsmDismissal,
     LastCounts,
     MaterialExpiries,
     MissedDeletions,
     MissingTimes,
+    OutOfStep,
     OwnedKeys,
     StoredCertificates,
     StoredKeyDigests,
@@ -130,6 +132,10 @@ HIDDEN_SURPLUS = Note("last_counts:beside a missing key:{}", bool, UNTIL_REPLACE
 
 If the HSM lacks one key and has another alone, its count equals theirs. So equal counts do not show that it has healed.
 """
+OUT_OF_STEP = Note("out_of_step:{}", OutOfStep, UNTIL_REPLACED)
+"""About the ids of the HSM that was behind or away and of the other one, with a space between them."""
+HSM_DISMISSAL = Note("dismissed_hsm:{}", HsmDismissal, UNTIL_REPLACED)
+"""About an HSM that an operator has dismissed, or that hsmctl has deleted while it was out of step."""
 
 # Expiries.
 CERTIFICATES = Note("certificates of {}", StoredCertificates, UNTIL_REPLACED, to_json=_with_offsets)

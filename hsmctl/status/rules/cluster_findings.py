@@ -13,6 +13,7 @@ from hsmctl.base.command import Command, OptionValue
 from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import duration, pluralize
+from hsmctl.cluster.rules.count_gaps import end_of_copy
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.offline_ca import continuation_command
 from hsmctl.cluster.rules.parking import Parking
@@ -23,7 +24,7 @@ from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.left_over import left_over_hsms
 from hsmctl.sync.rules.advice.next_steps import left_over_steps, with_resumption
 from hsmctl.sync.rules.advice.repair_checklist import checklist_of_steps
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, SyncSeverity
 from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 
 _UNKNOWN_STATE_ADVICE = Fix(says="this version of hsmctl does not know the state; see the CloudHSM console, or upgrade")
@@ -117,7 +118,7 @@ def judge_left_over(facts: Facts) -> Iterator[Problem]:
         faults = (FaultyHsm(hsm, facts.situation) for hsm in (left_over.hsm, left_over.successor))
         if any(faulty.has_failed or faulty.lacked_keys for faulty in faults):
             continue  # the repair of that one ends with the right size
-        if facts.situation.leaving(hsm_id).extra_keys or _may_lack_keys(facts):
+        if _may_lack_keys(facts, hsm_id):
             continue  # it may have a last copy, or the other HSM may be the one to go
         steps = with_resumption(left_over_steps(left_over, facts.situation), facts.situation)
         why = f"for {left_over.faulty_id}, whose place {left_over.successor.hsm_id} has taken"
@@ -137,11 +138,14 @@ def judge_left_over(facts: Facts) -> Iterator[Problem]:
         )
 
 
-def _may_lack_keys(facts: Facts) -> bool:
-    """Return whether a key is missing on an HSM, or the key counts differ."""
+def _may_lack_keys(facts: Facts, hsm_id: str) -> bool:
+    """Return whether a key is missing on an HSM, or the key counts differ for longer than a copy may take."""
+    situation = facts.situation
     findings = facts.coverage.value.findings if isinstance(facts.coverage, Ok) else ()
-    has_gap = any(finding.name == KEY_METRIC and finding.hsms for finding in findings)
-    return has_gap or any(not problem.vanished_in for problem in facts.situation.key_problems)
+    gaps = [gap for gap in findings if gap.name == KEY_METRIC and gap.hsms]
+    may_be_copy = any(gap.severity is SyncSeverity.NOTE for gap in gaps) or end_of_copy(situation.key_counts, facts.at)
+    is_lasting = bool(gaps or situation.leaving(hsm_id).extra_keys) and not may_be_copy
+    return is_lasting or any(not problem.vanished_in for problem in situation.key_problems)
 
 
 def _reporting_hsms(facts: Facts) -> list[Hsm]:

@@ -23,12 +23,14 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
 from hsmctl.cluster.rules.staying import HsmLife, failed_hsm_ids, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
+from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.rules.observation import NEVER
 from hsmctl.state.rules.roster import FIRST_METRICS
 from hsmctl.sync.removing.deletion_passwords import DeletionPasswords
 from hsmctl.sync.removing.last_copy_search import BEFORE_DELETION, LastCopySearch
 from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.removing.decision import RemovalDecision
+from hsmctl.sync.rules.removing.hsm_dismissal import stored_dismissals
 from hsmctl.sync.rules.removing.last_copy import (
     CopyAtRisk,
     LastCopyInputs,
@@ -36,6 +38,7 @@ from hsmctl.sync.rules.removing.last_copy import (
     awaiting_new_counts,
     count_comparison,
     no_last_copy,
+    title_with_losses,
 )
 from hsmctl.sync.rules.removing.listed_copies import connection_shortfall
 from hsmctl.sync.rules.repairing.repair_guard import HsmFault, RepairGuard, RepairTerms
@@ -85,7 +88,8 @@ class RemovalCheck(Service):
                 check = awaiting_new_counts(check, unchecked_reason)
             if risks.copies or not inputs.is_last:  # else it is added when the plan runs
                 steps[steps.index(step)] = _with_checks(step, *count_comparison(risks, check), check)
-        return replace(plan, steps=tuple(steps)).with_waivers({LAST_COPY_WAIVER: last_copy_reason})
+        checked = replace(plan, title=title_with_losses(plan.title, risks), steps=tuple(steps))
+        return checked.with_waivers({LAST_COPY_WAIVER: last_copy_reason})
 
     def ask_to_resume(self, operation: Operation) -> None:
         """Ask again for the passwords that the remaining deletions need."""
@@ -177,8 +181,9 @@ class RemovalCheck(Service):
         since = None
         if planned.marks.awaits_counts is not None and self.context.conveniences.late_counts:
             since = self.clock.now() if terms.fault else started
-            # A repair rests on proof. But its override accepts no surplus that has arisen since the plan.
-            if not terms.fault or (planned.waived and terms.fault is HsmFault.LACKS_KEYS):
+            # A repair rests on proof. But no override or dismissal accepts a surplus that has arisen since the plan.
+            is_overridden = planned.waived and terms.fault is HsmFault.LACKS_KEYS
+            if not terms.fault or is_overridden or self._is_dismissed(cluster, inputs.leaving):
                 self.use(SafetyChecks).await_counts(cluster, since)
         is_due = not planned.marks.is_preview
         if is_due and inputs.is_last and not self._await_sign_of_life(cluster, started):
@@ -190,12 +195,16 @@ class RemovalCheck(Service):
             if is_due and has_failed and self.use(SafetyChecks).await_life(cluster):
                 cluster = self.account.cluster(cluster.cluster_id)
                 check, can_improve = self._judge(cluster, inputs, terms, since, is_due=is_due)
-            if not (since and can_improve) or self.clock.now() > deadline:
+            if not (is_due and can_improve) or self.clock.now() > deadline:
                 return check
             judged_at = self.clock.now()
             self.clock.sleep(max(1.0, self.connection.poll_interval))
             self.use(SafetyChecks).await_counts(cluster, judged_at)
             cluster = self.account.cluster(cluster.cluster_id)
+
+    def _is_dismissed(self, cluster: Cluster, hsm_ids: Collection[str]) -> bool:
+        memory = recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
+        return not stored_dismissals(memory.observations).keys().isdisjoint(hsm_ids)
 
     def _await_sign_of_life(self, cluster: Cluster, since: datetime) -> bool:
         """If only metrics show that the last HSM works, wait for one from after `since`; False if none comes."""
@@ -220,9 +229,10 @@ class RemovalCheck(Service):
         if hsm is None or not terms.fault:
             risks = self._risks(cluster, inputs, since, is_due=is_due)
             check = no_last_copy(cluster.cluster_id, risks, inputs)
-            return check, risks.may_settle and not check.met and not inputs.keys
+            may_pass = bool(risks.copied_by or (since and risks.may_settle))
+            return check, may_pass and not check.met and not inputs.keys
         guard = self.examine(cluster, hsm, is_due=is_due)
-        return guard.check_deletion(inputs, terms), guard.may_pass_later(terms)
+        return guard.check_deletion(inputs, terms), since is not None and guard.may_pass_later(terms)
 
     def _risks(
         self,

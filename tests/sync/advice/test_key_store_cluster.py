@@ -62,12 +62,13 @@ def test_a_new_gap_is_shown_with_the_time_to_check_again(world):
     assert "Check again at" in world.run("sync", "check", "--all-clusters").out
 
 
-def test_a_lasting_gap_leads_to_aws_support_or_the_overrides(world):
+def test_a_lasting_gap_leads_to_aws_support_or_a_dismissal(world):
     lose_key(world, minutes=25)
     ran = world.run("sync", "check", "--require-keys")
     assert ran.code == ExitCode.NO
     assert next_command(ran.out)[:2] == ["sync", "evidence"]
-    assert "--allow-unequal REASON --allow-last-copy REASON" in ran.out
+    assert "hsmctl sync dismiss" in ran.out
+    assert "hsm replace" not in ran.out
 
 
 def test_kmsuser_is_repaired_through_its_key_store(world):

@@ -250,15 +250,15 @@ def due_beside_key_store(extra_keys, purchase=BOUGHT, notes=()):
 @pytest.mark.parametrize(
     ("extra_keys", "advice"),
     [
-        ([0] * 30, "--allow-last-copy REASON"),
-        ([0, 3, -2, 1, -3] * 6, "--allow-last-copy REASON"),
-        ([-1] * 30, f"hsm remove {FAULTY.hsm_id} --allow-unequal REASON --allow-last-copy REASON"),
+        ([0] * 30, f"sync dismiss {FAULTY.hsm_id}"),
+        ([0, 3, -2, 1, -3] * 6, f"sync dismiss {FAULTY.hsm_id}"),
+        ([-1] * 30, f"sync dismiss {FAULTY.hsm_id}"),
         ([1] * 30, f"Do not remove {FAULTY.hsm_id}"),
         ([], "does not count the keys"),
     ],
     ids=["equal", "busy", "one fewer", "one more", "not counted"],
 )
-def test_beside_a_key_store_no_count_replaces_the_override(extra_keys, advice):
+def test_beside_a_key_store_no_count_replaces_the_dismissal(extra_keys, advice):
     step = due_beside_key_store(extra_keys)
     assert advice in f"{step.says} {step.command}"
 
@@ -508,13 +508,10 @@ def test_a_gap_leads_to_the_listing_of_the_unlisted_owner():
     assert due_for_gap(unlisted("bob", "kmsuser"), password_command=STORE_PASSWORD) == [STORE_PASSWORD]
 
 
-@pytest.mark.parametrize(
-    ("owners", "overrides"),
-    [((), "--allow-unequal REASON"), (("kmsuser",), "--allow-unequal REASON --allow-last-copy REASON")],
-)
-def test_a_gap_that_nobody_can_list_leaves_the_reasons_of_the_replacement_blank(owners, overrides):
+@pytest.mark.parametrize("owners", [(), ("kmsuser",)])
+def test_a_gap_that_nobody_can_list_leaves_the_reason_of_the_replacement_blank(owners):
     _, replacement = due_for_gap(unlisted(*owners))
-    assert replacement == f"hsmctl hsm replace {FAULTY.hsm_id} {overrides} --cluster {CLUSTER}"
+    assert replacement == f"hsmctl hsm replace {FAULTY.hsm_id} --allow-unequal REASON --cluster {CLUSTER}"
 
 
 COUNTED = Observation(at=NOW, scope=Scope(), verdict="not in sync")

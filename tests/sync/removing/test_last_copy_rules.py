@@ -356,3 +356,8 @@ def test_the_problem_of_one_user_explains_a_surplus_of_exactly_one(extra_users, 
     decision = SimpleNamespace(unshown=[SimpleNamespace(finding=finding)], staying_ids={*HSMS[1:]})
     hsm = SimpleNamespace(decision=decision, extra_users=extra_users)
     assert _has_own_problem(CopyAtRisk("", "", is_user=True), hsm) == is_explained
+
+
+def test_no_override_is_named_for_a_key_that_may_be_on_its_way():
+    assert "--allow-last-copy" in refusal(KEY_COPY).fix
+    assert "--allow-last-copy" not in refusal(KEY_COPY, copied_by=NOW).fix

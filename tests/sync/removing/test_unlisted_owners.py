@@ -111,7 +111,9 @@ def test_no_password_is_offered_for_the_user_of_kms(tmp_path):
     out = world.run("sync", "check").out
     assert "config set" not in out
     assert "next: hsmctl sync evidence" in out
-    assert f"Or release the hold, to replace {SECOND}" in out
+    assert f"next: hsmctl sync dismiss {SECOND}" in out
+    world.run("sync", "dismiss", SECOND, "--reason", "accepted")
+    assert f"Or release the hold, to replace {SECOND}" in world.run("sync", "check").out
 
 
 MISSING = StoredFinding(

@@ -51,7 +51,7 @@ def test_a_missing_key_is_repaired_and_kms_still_decrypts(lab, label):
     lab.inject("key-missing", hsm=faulty_id, key=label or arn)
     follower = follow_advice(lab)
     assert follower.ending == "repaired", follower.transcript
-    assert any("--allow-last-copy" in step for step in follower.steps)
+    assert any("sync dismiss" in step for step in follower.steps)
     assert faulty_id not in hsm_ids()
     assert len(hsm_ids()) == 3
     shell(f"aws kms decrypt --ciphertext-blob fileb://sealed --query Plaintext {decoded} >opened")

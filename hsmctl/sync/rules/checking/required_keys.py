@@ -77,9 +77,10 @@ def last_in_sync(observations: Sequence[Observation], hsm_ids: Collection[str]) 
     return max((check.at for check in complete if {*hsm_ids} <= {*check.scope.hsms}), default=NEVER)
 
 
-def all_keys_listed_at(observations: Sequence[Observation], hsm_id: str) -> datetime:
-    """Return when a check last passed that listed every owner's keys on this HSM; NEVER if none is stored."""
-    listings = (check for check in observations if check.passed and check.key_count and hsm_id in check.scope.hsms)
+def all_keys_listed_at(observations: Sequence[Observation], *hsm_ids: str) -> datetime:
+    """Return when a check last passed that listed every owner's keys, with these HSMs; NEVER if none is stored."""
+    passed = (check for check in observations if check.passed and check.key_count)
+    listings = (check for check in passed if {*hsm_ids} <= {*check.scope.hsms})
     complete = (check for check in listings if not check.unlisted_users and not UNLISTED_OWNERS.is_in(check))
     return max((check.at for check in complete), default=NEVER)
 

@@ -93,6 +93,16 @@ def stored_keys(memory: Memory, hsm_type: str) -> OwnedKeys | Unreadable:
     return stored
 
 
+def listed_labels(memory: Memory, evidence: ClusterEvidence) -> dict[int, str]:
+    """Return by handle the names of the keys in the last listings of the owners who have listed again, or are gone."""
+    owned = stored_keys(memory, evidence.hsm_type)
+    if evidence.keys is None or isinstance(owned, Unreadable):
+        return {}
+    listings = {owner: listing for owner, listing in owned.listings.items() if owner not in evidence.unlisted_owners}
+    keys = (_key_of(line, owner) for owner, listing in listings.items() for line in listing.lines.split("\n"))
+    return {handle_of(key.reference): key.label or key.reference for key in keys}
+
+
 def covered_owners(owned: OwnedKeys, evidence: ClusterEvidence, observation: Observation) -> set[str]:
     """Return the owners of whom a check has seen all keys: they have listed them, or no HSM has that user any more."""
     subjects = observation.scope.subjects

@@ -84,6 +84,11 @@ def lacked_keys(problems: Sequence[OpenProblem], hsm_id: str) -> list[OpenProble
     return [problem for problem in existing if hsm_id in hsms_that_missed_keys([problem])]
 
 
+def lacked_key_ids(problems: Sequence[OpenProblem], hsm_id: str) -> set[str]:
+    """Return the ids of the problems for which this HSM is among the `hsms_that_missed_keys`."""
+    return {problem.finding.problem_id for problem in problems if hsm_id in hsms_that_missed_keys([problem])}
+
+
 def owner_names(owners: Collection[str]) -> str:
     """Name these users in a sentence; without any, the cluster's users are unknown."""
     return printable(list_names(sorted(owners))) or "any crypto user"

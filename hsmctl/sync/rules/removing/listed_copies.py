@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 
-from hsmctl.cluster.rules.count_gaps import FRESH
+from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED
 from hsmctl.host.rules.user import FULL, HsmUser, UserDefect
 from hsmctl.state.rules.observation import RECENT, Observation, SeenKey, StoredFinding, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
@@ -91,21 +91,36 @@ def is_at_risk(
     """
     if now - problem.found_in.at > RECENT:
         return True
-    holders = {*problem.finding.holders}
-    if problem.finding.subject.topic is Topic.USERS and not holders.isdisjoint(leaving):
+    if problem.finding.subject.topic is Topic.USERS and not {*problem.finding.holders}.isdisjoint(leaving):
         return True  # the counts may be outdated, and the operator can simply repair the user first
-    reading = problem.reading
-    if reading and problem.read_in and now - problem.read_in.at <= RECENT:
-        read_hsms = {*problem.read_in.scope.hsms}
-        hsms_without_other_value = {*reading.holders}
-        if reading.is_partial:
-            hsms_without_other_value.update(reading.hsms, {*leaving} - read_hsms)
+    if reading := _recent_reading(problem, now):
+        finding, read_hsms = reading
+        hsms_without_other_value = {*finding.holders}
+        if finding.is_partial:
+            hsms_without_other_value.update(finding.hsms, {*leaving} - read_hsms)
         if not hsms_without_other_value.issuperset(leaving):
             return True
-        # The reading overrules the counts, except for HSMs that joined later. A holder that the counts now suspect may
-        # have lost the key since the reading.
-        holders = (holders - read_hsms) | ({*reading.holders} - {*problem.finding.hsms})
-    return len(holders.intersection(staying)) <= unnamed_dead
+    return len(good_holders(problem, now).intersection(staying)) <= unnamed_dead
+
+
+def good_holders(problem: OpenProblem, now: datetime) -> set[str]:
+    """Return the HSMs that are known to have the key or user of a problem, with its usual value.
+
+    A reading overrules the counts, except for HSMs that joined later. A holder that the counts now suspect may have
+    lost the key since the reading.
+    """
+    holders = {*problem.finding.holders}
+    if reading := _recent_reading(problem, now):
+        finding, read_hsms = reading
+        return (holders - read_hsms) | ({*finding.holders} - {*problem.finding.hsms})
+    return holders
+
+
+def _recent_reading(problem: OpenProblem, now: datetime) -> tuple[StoredFinding, set[str]] | None:
+    """Return what a reading of the last day has found, and the HSMs that it has read."""
+    if problem.reading and problem.read_in and now - problem.read_in.at <= RECENT:
+        return problem.reading, {*problem.read_in.scope.hsms}
+    return None
 
 
 def user_remains(
@@ -141,6 +156,16 @@ def allowed_pauses(finding: StoredFinding, report: CoverageReport) -> int:
     if finding.is_new or (finding.cause == MISSING and age.earliest is None):
         return PAUSES
     return 0
+
+
+def may_be_new(finding: StoredFinding, evidence: ClusterEvidence) -> bool:
+    """Return whether AWS may still be copying a missing key. The log of its creation can be minutes late."""
+    age = evidence.ages.get(finding.key.reference) if finding.key and finding.is_partial else None
+    if age is None or age.was_everywhere or age.is_overdue:
+        return finding.is_new
+    if age.made_at is None:
+        return age.made_after is not None
+    return evidence.at is not None and evidence.at - age.made_at < SETTLED
 
 
 def owners_worth_listing(at_risk: Sequence[OpenProblem], evidence: ClusterEvidence, obstacle: str) -> tuple[str, ...]:

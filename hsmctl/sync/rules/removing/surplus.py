@@ -146,6 +146,13 @@ def _details(problem: OpenProblem) -> _Details:
     return read_as(_Details, problem.finding.details or {})
 
 
+def is_extra_count(finding: StoredFinding, cluster: Cluster) -> bool:
+    """Return whether it says that a present HSM counts more keys or users than the others."""
+    if finding.cause != SURPLUS or all(hsm.hsm_id != finding.name for hsm in existing_hsms(cluster)):
+        return False
+    return read_as(_Details, finding.details or {}).is_counted
+
+
 def departed_surpluses(problems: Iterable[OpenProblem], cluster: Cluster) -> list[OpenProblem]:
     """Return the problems whose HSM has left. While it is there, the counts and its failure say what is wrong."""
     present_ids = {hsm.hsm_id for hsm in existing_hsms(cluster)}

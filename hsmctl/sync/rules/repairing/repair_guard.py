@@ -8,6 +8,8 @@ A repair demands more, and no option overrides that:
     the new HSM works, and has the keys that the faulty one lacked
     beside a second failed HSM, two HSMs work
 
+It may leave a key on one HSM: it adds a copy where it can.
+
 A failed HSM is not refused but *kept*: the repair restores the service, and ends before the deletion.
 """
 
@@ -83,7 +85,7 @@ class RepairGuard:
 
     def check(self, inputs: LastCopyInputs, terms: RepairTerms) -> Precondition:
         """Return whether the keys and users allow the deletion."""
-        risks = replace(self.risks, failure=self.risks.failure or self.leaving.doubt)
+        risks = replace(self.risks, failure=self.risks.failure or self.leaving.doubt, keys_left_on_one=())
         check = no_last_copy(self._cluster_id, risks, inputs).with_inputs(terms)
         if lacking_ids := self._new_ids(terms) & hsms_that_missed_keys(self._keys_to_verify(terms)):
             why = f"AWS has filled {some_hsms(sorted(lacking_ids))} from the backup of a faulty HSM"
@@ -121,7 +123,7 @@ class RepairGuard:
 
     @property
     def is_behind_by_unlisted_keys(self) -> bool:
-        """Whether only a lasting gap in the counts shows its fault. Its deletion then needs an override."""
+        """Whether only a lasting gap in the counts shows its fault. Its deletion then needs a dismissal."""
         decision = self.leaving.decision
         gaps = (finding for finding in decision.findings if finding.name == KEY_METRIC and finding.cause == LASTING_GAP)
         has_gap = any(self._hsm_id in gap.hsms for gap in gaps)
