@@ -12,6 +12,7 @@ from hsmctl.screens.forms.access import add_client, create_user
 from hsmctl.screens.forms.admin_access import with_admin_fields
 from hsmctl.screens.forms.cluster import add_hsm, cluster_up
 from hsmctl.screens.forms.compare import compare
+from hsmctl.screens.forms.dismissal import dismiss
 from hsmctl.screens.forms.generated import generated_layout
 from hsmctl.screens.forms.job import FormSituation, Job, with_typed_fields
 from hsmctl.screens.forms.key_change import change_whole_keys, rotate_key, set_attributes, share_keys
@@ -53,6 +54,7 @@ JOBS: Mapping[tuple[str, ...], Job] = {
     ("key", "wrap"): wrap_key,
     ("recovery", "manifest"): sign_manifest,
     ("sync", "diff"): compare,
+    ("sync", "dismiss"): dismiss,
     ("user", "create"): create_user,
 }
 

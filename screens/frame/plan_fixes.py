@@ -14,7 +14,7 @@ from hsmctl.key.rules.change_steps import DISABLE_INSTEAD, KeyAction
 from hsmctl.screens.frame.fix import command_title, form_line
 from hsmctl.screens.frame.unavailable_command import read_line, why_refused
 from hsmctl.screens.state.commands.command_list import RESUME
-from hsmctl.screens.state.commands.plan_offer import PlanFix
+from hsmctl.screens.state.commands.plan_offer import PlanFix, dismissal_in
 from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
@@ -25,13 +25,17 @@ if TYPE_CHECKING:
 def plan_fixes(plans: Iterable[Plan], screen: DataScreen, verb: str) -> dict[str, PlanFix]:
     """Return the fixes that can run while the plan stays open, by the text of their hint.
 
+    A dismissal accepts a loss, so it is no check's fix. It is found by its own command, and has a key of its own.
+
     This may import all shell commands, so call it on a thread.
 
     Args:
         verb: The shell command that made the plans, such as `hsm add`.
     """
     hints = {check.fix: plan for plan in plans for check in summarize_plan(plan).unmet}
-    return {hint: fix for hint, plan in hints.items() if (fix := _runnable_fix(fix_command(hint, plan), screen, verb))}
+    commands: dict[str, Command | None] = {hint: fix_command(hint, plan) for hint, plan in hints.items()}
+    commands |= {command: command for hint in hints if (command := dismissal_in(hint))}
+    return {text: fix for text, command in commands.items() if (fix := _runnable_fix(command, screen, verb))}
 
 
 def fix_command(hint: str, plan: Plan) -> Command | None:
@@ -41,7 +45,7 @@ def fix_command(hint: str, plan: Plan) -> Command | None:
     plan has no cluster, its `subject` is the token that holds them.
     """
     if DISABLE_INSTEAD not in parts_of(hint):
-        return next(iter(commands_in(hint)), None)
+        return next((command for command in commands_in(hint) if command != dismissal_in(hint)), None)
     keys = [key_of_inputs(step.inputs) for step in plan.steps if step.action == KeyAction.DELETE_KEY]
     options = {} if plan.cluster_id else {"--on": plan.subject}
     return Command("key disable", *map(exact_uris(keys), keys), cluster=plan.cluster_id, options=options)

@@ -158,6 +158,7 @@ class ConfirmWindow(Window[Plan | None]):
         Binding("pageup", "page(-1)", "scroll up", show=False),
         Binding("ctrl+f", "fix", "run the fix of a failed check", show=False, priority=True),
         Binding("f", "letter('fix')", "run the fix of a failed check", show=False),
+        Binding("d", "letter('dismissal')", "run the dismissal that a failed check offers", show=False),
         Binding("ctrl+r", "check_again", "check again", show=False),
         Binding("r", "letter('check_again')", "check again", show=False),
         Binding("w", "letter('waive')", "waive the failed checks", show=False),
@@ -789,6 +790,13 @@ class ConfirmWindow(Window[Plan | None]):
             self._run_unless_busy(partial(self._fix_and_check, self._actions, fix))
         elif not self._busy:
             self._show_message(Mark.ATTENTION, "There is no fix to run from here")
+
+    def action_dismissal(self) -> None:
+        """Open the dismissal that the shown check offers, and check the plan again."""
+        if self._actions and (dismissal := self._refusal.dismissal):
+            self._run_unless_busy(partial(self._fix_and_check, self._actions, dismissal))
+        else:
+            self._explain_stray_letter()
 
     def action_check_again(self) -> None:
         """Rebuild the plan, which repeats its checks."""

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.screens.state.commands.plan_offer import PlanFix
+from hsmctl.screens.state.commands.plan_offer import PlanFix, dismissal_in
 from hsmctl.screens.state.words.plan_wording import PlanWording, with_fix_key
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap
 from hsmctl.screens.widgets.plan_text import check_lines
@@ -31,6 +31,11 @@ class Refusal:
         """The check that is shown."""
         return self.checks[self._position]
 
+    @property
+    def dismissal(self) -> PlanFix | None:
+        """The dismissal that the shown check offers."""
+        return self._fixes.get(dismissal_in(self.shown.fix) or "") if self.checks else None
+
     def show_next_fix(self) -> PlanFix | None:
         """Return the fix of the check that is shown, after moving on to one that has a fix; None if none has."""
         for _ in self.checks:
@@ -45,9 +50,13 @@ class Refusal:
         fix = self._fixes.get(check.fix)
         if fix:
             check = replace(check, fix=with_fix_key(check.fix, fix.shell_command, fix.title))
+        if dismissal := self.dismissal:
+            check = replace(check, fix=with_fix_key(check.fix, dismissal.shell_command, dismissal.title, "d"))
         yield from check_lines([wording.check(check)], width)
         if fix:
             yield _INDENT, *keycap("f", fix.title)
+        if dismissal:
+            yield _INDENT, *keycap("d", dismissal.title)
         if check.waiver and not self.checks[0].waiver:
             yield _INDENT, ("This can be waived only after check 1 passes.", TextRole.PLAIN)
         if len(self.checks) > 1:

@@ -8,14 +8,20 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
+from hsmctl.base.command import Command, commands_in
+
 if TYPE_CHECKING:
     from hsmctl.app.form_fields import Field
     from hsmctl.app.plan_secrets import SecretQuestion
     from hsmctl.aws.cluster import Cluster
-    from hsmctl.base.command import Command
     from hsmctl.base.settings import Context
     from hsmctl.change.rules.plan import Plan
     from hsmctl.screens.state.commands.command import UiCommand
+
+
+def dismissal_in(advice: str) -> Command | None:
+    """Return the `sync dismiss` that a failed check offers, if any."""
+    return next((command for command in commands_in(advice) if command.verb == "sync dismiss"), None)
 
 
 class PlanFix(NamedTuple):

@@ -78,8 +78,8 @@ def _cost_text(plan: Plan, context: Context | None) -> str:
     return ""
 
 
-def with_fix_key(advice: str, command: Command, title: str) -> str:
-    """Return advice without the command that the key `f` runs. Where the sentence needs it, its `title` stands in."""
+def with_fix_key(advice: str, command: Command, title: str, key: str = "f") -> str:
+    """Return advice without the command that a key runs. Where the sentence needs it, its `title` stands in."""
     parts = list(parts_of(advice))
     if command not in parts:
         return advice
@@ -87,7 +87,7 @@ def with_fix_key(advice: str, command: Command, title: str) -> str:
     if position and parts[position - 1].endswith(": "):
         parts[position - 1 : position + 1] = [parts[position - 1].removesuffix(": ")]
     else:
-        parts[position] = f'"{title}" (f)' if len(parts) > 1 else ""
+        parts[position] = f'"{title}" ({key})' if len(parts) > 1 else ""
     return join_text("", parts)
 
 
