@@ -11,7 +11,7 @@ from support.year.planted_bugs import BUGS
 from support.year.troubles import TICK, Page, next_client_check
 from support.year.year import ordinary_year
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.time_limit(1800)]
 SOURCE = Path(__file__).parents[2] / "hsmctl"
 
 
