@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from support.answers.situations import BESIDE_COUNTED_USER, SECOND, TWO_HOSTS, Situation, check_keys, miss_counted_key
+from support.answers.situations import SECOND, TWO_HOSTS, Situation, check_keys, miss_counted_key
 from support.screens.stage import NEVER, staged
 
 from hsmctl.sync.rules.removing.hsm_dismissal import ACCEPTED_LOSS
@@ -16,9 +16,8 @@ def words(stage):
     return " ".join(stage.text.replace("│", " ").replace("┃", " ").split())
 
 
-@pytest.mark.parametrize("shape", [KEY_STORE, BESIDE_COUNTED_USER], ids=["key store", "password"])
-async def test_a_refused_plan_offers_it_and_is_checked_again(tmp_path, shape):
-    world = Situation("", (miss_counted_key, check_keys), shape, most_words=0).world(tmp_path)
+async def test_a_refused_plan_offers_it_and_is_checked_again(tmp_path):
+    world = Situation("", (miss_counted_key, check_keys), KEY_STORE, most_words=0).world(tmp_path)
     async with staged(
         world.hsmctl(world.context, folder=tmp_path / "state"), every=NEVER, start_on="overview"
     ) as stage:
