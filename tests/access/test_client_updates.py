@@ -304,7 +304,7 @@ def test_updated_hosts_do_not_hide_a_scaling_that_misses_its_size(fleet: Fleet) 
     first, *others = three_hsms().hsms
     fleet.plane.held[CLUSTER] = replace(three_hsms(), hsms=(replace(first, state=HsmState.DEGRADED), *others))
     ran = fleet.run(*SAME_SIZE)
-    assert "2 working HSMs, not 3" in ran.err
+    assert "from 2 to 3 working HSMs" in ran.err
     assert ran.code == 6
 
 
