@@ -305,7 +305,7 @@ def test_updated_hosts_do_not_hide_a_scaling_that_misses_its_size(fleet: Fleet) 
     fleet.plane.held[CLUSTER] = replace(three_hsms(), hsms=(replace(first, state=HsmState.DEGRADED), *others))
     ran = fleet.run(*SAME_SIZE)
     assert "from 2 to 3 working HSMs" in ran.err
-    assert ran.code == 6
+    assert ran.code == 5
 
 
 def test_an_empty_cluster_is_scaled_to_zero_again(fleet: Fleet) -> None:

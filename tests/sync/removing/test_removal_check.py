@@ -232,7 +232,7 @@ def test_the_count_check_of_an_earlier_release_still_refuses_counts_that_stay_ol
     delete, wait = plan.steps
     most_keys = Precondition(key="richest", what="", holds=True, inputs={"awaits_counts": ""})
     world.estate.now = lambda: NOW
-    with pytest.raises(Conflict, match="newer than the start"):
+    with pytest.raises(Conflict, match="has no key count for"):
         run(connection, replace(plan, steps=(replace(delete, preconditions=(most_keys,)), wait)))
 
 
@@ -646,7 +646,7 @@ def test_counts_that_stay_older_than_the_deletion_need_allow_unequal(world, stor
     has_an_unlisted_key(world)
     connection = world.hsmctl(stored, folder=tmp_path)
     world.estate.now = lambda: NOW
-    with pytest.raises(Conflict, match="newer than the start"):
+    with pytest.raises(Conflict, match="has no key count for"):
         run(connection, removal(connection))
     world.estate.now = world.clock.now
     plan = removal(connection, {SafetyCheck.COUNTS: "test"})
@@ -673,7 +673,7 @@ def test_a_failed_read_ends_the_wait_for_counts_but_lets_no_old_ones_pass(world,
         metrics.samples = fail_once
 
     world.clock.sleep = fail_after_sleep
-    with pytest.raises(Conflict, match="newer than the start"):
+    with pytest.raises(Conflict, match="has no key count for"):
         run(connection, removal(connection))
 
 

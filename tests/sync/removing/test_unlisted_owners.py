@@ -78,7 +78,7 @@ def test_the_advised_command_for_the_password_clears_the_refusal(tmp_path):
     password = tmp_path / "payments"
     password.touch(0o600)
     password.write_text("not shared")
-    advice = world.run("hsm", "remove", SECOND, *UNEQUAL).out.partition("those keys: hsmctl ")[2].partition("\n")[0]
+    advice = world.run("hsm", "remove", SECOND, *UNEQUAL).out.partition("the password: hsmctl ")[2].partition("\n")[0]
     assert world.run(*shlex.split(advice.replace("secretsmanager:NAME", f"file:{password}"))).code == ExitCode.OK
     assert world.run("hsm", "remove", SECOND, *UNEQUAL).code == ExitCode.OK
 

@@ -9,7 +9,7 @@ from hsmctl.sync.rules.removing.hsm_dismissal import ACCEPTED_LOSS, dismissal_co
 from hsmctl.sync.rules.removing.proof import own_doubt, shared_doubt
 
 
-class Refusal(NamedTuple):
+class GuardRefusal(NamedTuple):
     """Why the guard would refuse a deletion."""
 
     says: str
@@ -17,7 +17,7 @@ class Refusal(NamedTuple):
     """The HSM whose dismissal would lift it; empty if none would."""
 
 
-def refusal_of(hsm_id: str, situation: Situation, *, is_repair: bool) -> Refusal | None:
+def refusal_of(hsm_id: str, situation: Situation, *, is_repair: bool) -> GuardRefusal | None:
     """Return what is known to stop the deletion of an HSM that works.
 
     What the deletion can find out by itself is left to it: where a key is, and what a listing of all keys shows. A
@@ -26,14 +26,14 @@ def refusal_of(hsm_id: str, situation: Situation, *, is_repair: bool) -> Refusal
     hsm = situation.leaving(hsm_id)
     for copy in hsm.decision.copies_at_risk(situation.now):
         if copy.is_located:
-            return Refusal(copy.says)
+            return GuardRefusal(copy.says)
     if situation.lists_every_owner or (is_repair and can_list_all_keys(situation)):
         return None
     for copy in hsm.copies_at_risk():
         if not copy.hsm_to_dismiss:
-            return Refusal(copy.says)
+            return GuardRefusal(copy.says)
     doubt = own_doubt(hsm, is_repair=is_repair) or shared_doubt(hsm.decision)
-    return Refusal(*doubt) if doubt else None
+    return GuardRefusal(*doubt) if doubt else None
 
 
 def can_list_all_keys(situation: Situation) -> bool:
