@@ -188,29 +188,31 @@ class SafetyChecks(Service):
 
     def _recheck(self, precondition: Precondition, results: StepResults) -> Precondition:
         """Check a precondition again with new data, and apply the operator's waiver if it still fits."""
-        clusters = self.plane.clusters([results["cluster_id"]])
-        if not clusters:
-            raise NotFound(
-                f"{results['cluster_id']} not found",
-                "it existed when this was planned",
-                Command("cluster list", cluster=None),
-            )
         key = SafetyCheck(precondition.key)
-        cluster = clusters[0]
         removal = removal_of(precondition.inputs)
-        is_due = key in _WITH_HEALTH and not precondition.marks.is_preview
-        if is_due:
-            removal = replace(removal, life=self.life(cluster, is_due=True))
-        (check,) = self.check_removal(cluster, removal, [key], {key: precondition.waived})
-        may_wait = key is SafetyCheck.COUNTS and not precondition.marks.is_preview
+        is_due = not precondition.marks.is_preview
         deadline = self.clock.now() + 2 * SETTLED
-        while may_wait and not check.met and self.clock.now() < deadline and self._may_be_copying(cluster):
+        while True:
+            cluster = self._planned_cluster(results["cluster_id"])
+            if is_due and key in _WITH_HEALTH:
+                removal = replace(removal, life=self.life(cluster, is_due=True))
+            (check,) = self.check_removal(cluster, removal, [key], {key: precondition.waived})
+            may_wait = is_due and key is SafetyCheck.COUNTS and self.clock.now() < deadline
+            if check.met or not (may_wait and self._may_be_copying(cluster)):
+                break
             PROGRESS.debug("waiting for AWS to copy a new key")
             self.clock.sleep(max(1.0, self.connection.poll_interval))
-            (check,) = self.check_removal(cluster, removal, [key], {key: precondition.waived})
         if not check.met and removal.life.missed_at and self.await_life(cluster):
             return self._recheck(precondition, results)
         return check
+
+    def _planned_cluster(self, cluster_id: str) -> Cluster:
+        clusters = self.plane.clusters([cluster_id])
+        if not clusters:
+            raise NotFound(
+                f"{cluster_id} not found", "it existed when this was planned", Command("cluster list", cluster=None)
+            )
+        return clusters[0]
 
     def _may_be_copying(self, cluster: Cluster) -> bool:
         return end_of_copy(value_or(self._key_counts(cluster), {}), self.clock.now()) is not None
