@@ -30,7 +30,10 @@ from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.count_gaps import latest_hsm_counts
 from hsmctl.cluster.rules.host_tests import WHOLE_HOST, HostResults, is_of_component, retired_host
 from hsmctl.cluster.rules.planned_hosts import may_be_planned, with_planned_change
-from hsmctl.cluster.safety_checks import UNHEALTHY, SafetyChecks
+from hsmctl.cluster.rules.silent_hsms import uncounted_failures
+from hsmctl.cluster.rules.staying import HostView, failed_hsm_ids
+from hsmctl.cluster.safety_checks import KEY_COUNT_METRIC, UNHEALTHY, SafetyChecks
+from hsmctl.cluster.silent_hsms import SilentHsms
 from hsmctl.cluster.successors import HsmHandover, Successors
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
@@ -449,9 +452,10 @@ class ClientChecks(Service):
         if connected >= len(cluster.active_hsms):
             if connected < cluster.member_count:
                 says = f"connected to {connected} of {cluster.member_count} ACTIVE or DEGRADED HSMs"
-            else:
-                cli = next(component for component in state.components if component.name == "cli")
-                self.use(NetProbes).remember_connection(cluster, host, configured_addresses(cli))
+                reaches_working = self._misses_only_failed(cluster, HostView(host, connected), deadline)
+                return finding(level=FindingLevel.OK, says=says, reaches_working=reaches_working)
+            cli = next(component for component in state.components if component.name == "cli")
+            self.use(NetProbes).remember_connection(cluster, host, configured_addresses(cli))
             return finding(level=FindingLevel.OK, says=says)
         level = FindingLevel.WARN if connected else FindingLevel.BAD
         finding = partial(finding, connected=connected)
@@ -459,6 +463,7 @@ class ClientChecks(Service):
             return finding(level=level, says=says, fix="fix the addresses of cli first")
         unhealthy_ids = self._unhealthy_ids(cluster, deadline)
         why = f"AWS reports {list_names(unhealthy_ids)} as unhealthy"
+        mute_ids: Sequence[str] = ()
         if connected + len(unhealthy_ids) < len(cluster.active_hsms) and (
             mute_ids := sorted(self.use(SafetyChecks).failures(cluster).mute_ids)
         ):
@@ -467,8 +472,31 @@ class ClientChecks(Service):
         if connected + len(unhealthy_ids) >= len(cluster.active_hsms):
             says += f"; {why}"
             status = Command("status", cluster=cluster.cluster_id)
-            return finding(level=level, says=says, fix=status, unhealthy_hsms=unhealthy_ids)
+            reaches_working = self._misses_only_failed(cluster, HostView(host, connected), deadline, mute_ids)
+            return finding(
+                level=level, says=says, fix=status, unhealthy_hsms=unhealthy_ids, reaches_working=reaches_working
+            )
         return finding(level=level, says=says, fix=self._unconnected_fix(cluster, host, probe))
+
+    def _misses_only_failed(
+        self, cluster: Cluster, view: HostView, deadline: float, mute_ids: Collection[str] = ()
+    ) -> bool:
+        """Return whether the number of a host's connections proves that it reaches every HSM that works."""
+
+        def find_silent() -> frozenset[str]:
+            metrics = RecentMetrics(self.connection, [cluster])
+            hsm_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
+            health = metrics.samples(UNHEALTHY, hsm_ids)
+            unhealthy_ids = {hsm_id for hsm_id, is_unhealthy in latest_hsm_counts(health).items() if is_unhealthy}
+            uncounted_ids = uncounted_failures(health, metrics.samples(KEY_COUNT_METRIC, hsm_ids)).union(mute_ids)
+            failed_ids = failed_hsm_ids(cluster, unhealthy_ids.union(mute_ids))
+            return self.use(SilentHsms).find(cluster, view, failed_ids, uncounted_ids)
+
+        try:
+            silent_ids = run_within(find_silent, "CloudWatch", clock=self.clock, deadline=deadline)
+        except HsmctlError:
+            return False
+        return view.connected >= max(1, cluster.member_count - len(silent_ids))
 
     def _unhealthy_ids(self, cluster: Cluster, deadline: float) -> tuple[str, ...]:
         """Return the ACTIVE HSMs that CloudWatch reports as unhealthy; none if it cannot be read."""

@@ -142,7 +142,9 @@ def _connection_outcomes(cluster: Cluster, findings: Sequence[ClientFinding]) ->
     host = connection.host
     active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
     are_all_active = all(hsm.state is HsmState.ACTIVE or hsm.creation_failed for hsm in cluster.hsms)
-    if connection.level is FindingLevel.OK:
+    if connection.reaches_working:
+        yield from (connection_test(host), every_hsm_test(host))
+    elif connection.level is FindingLevel.OK:
         yield connection_test(host)
         if not any(hsm.is_degraded_member for hsm in cluster.hsms):
             yield every_hsm_test(host)

@@ -10,6 +10,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import AlreadyExists, Conflict, PinError, SourceBlocked
 from hsmctl.change.rules.fulfilled import Fulfilled
+from hsmctl.cluster.silent_hsms import SilentHsms
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, acting_admin, as_admin, check_name
@@ -34,7 +35,7 @@ class ExistingUser(Service):
         if user.role != role:
             raise _difference(name, f"its role is {user.role}, not {role}", "choose another name")
         if listing.connected < cluster.member_count:
-            why = f"{listing.host} is connected to {listing.connected} of {cluster.member_count} HSMs"
+            why = self.use(SilentHsms).shortfall(cluster, listing.host, listing.connected)
             raise Conflict(f"cannot check user {name} on every HSM", why, Command("client check", cluster=SAME_CLUSTER))
         self.use(PasswordPlaces).check_sink(cluster, name, sink)
         place = self.use(Passwords).place(name, sink, cluster)

@@ -10,7 +10,7 @@ process of being added or removed: a new HSM gets its users from an earlier snap
 change (reported in RadiumGu/pix-proxy-samples).
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING
@@ -30,6 +30,8 @@ from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.host_problems import HostProblems
 from hsmctl.cluster.rules.client_addresses import address_mismatch
 from hsmctl.cluster.rules.host_tests import cli_address_results
+from hsmctl.cluster.rules.silent_hsms import describe_failure
+from hsmctl.cluster.silent_hsms import SilentHsms
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.kms_user import check_unused_by_kms
@@ -175,7 +177,10 @@ class ChangePreconditions(Service):
             return _check_approvers_remain(precondition, users, console)
         if precondition.key == CONFIGURED:
             self._store_address_problems(cluster, console)
-        return _READERS[precondition.key](precondition, cluster, console)
+        check = _READERS[precondition.key](precondition, cluster, console)
+        if precondition.key == SafetyCheck.CONNECTED and not (check.holds or check.unknown):
+            return _naming_failed_hsms(check, self.use(SilentHsms).failed_ids(cluster))
+        return check
 
     def _store_address_problems(self, cluster: Cluster, console: CliConsole) -> None:
         """Store for `status` whether outdated addresses on the host prevent changes through it."""
@@ -269,13 +274,7 @@ def _check_connected(precondition: Precondition, cluster: Cluster, console: CliC
     if degraded_ids and not _PreconditionInputs.of(precondition.inputs).repair:
         members = cluster.member_count
         states = "ACTIVE or DEGRADED"
-        fix += f"; or replace {', '.join(degraded_ids)} first"
-    else:
-        fix += "; if an HSM has failed, follow " + Command("status", cluster=SAME_CLUSTER)
-    if precondition.waiver:
-        fix += "; or change only the connected HSMs " + waive(precondition.waiver, "with")
-    else:
-        fix += "; this change has no override"
+    fix += "; if an HSM has failed, follow " + Command("status", cluster=SAME_CLUSTER) + _override_advice(precondition)
     check = replace(
         precondition,
         what=f"{console.host} is connected to all {members} {states} HSMs",
@@ -296,6 +295,20 @@ def _check_connected(precondition: Precondition, cluster: Cluster, console: CliC
             f"AWS reports {', '.join(degraded_ids)} as DEGRADED",
         )
     return replace(check, holds=connected_count >= members, why=f"connected to {connected_count}")
+
+
+def _naming_failed_hsms(check: Precondition, failed_ids: Collection[str]) -> Precondition:
+    """Return a refusal for a host that misses HSMs. No test of the host helps while one of those has failed."""
+    if not failed_ids:
+        return check
+    fix = "to see how to repair that: " + Command("status", cluster=SAME_CLUSTER) + _override_advice(check)
+    return replace(check, problem=f"{describe_failure(failed_ids)}, and {check.problem}", fix=fix)
+
+
+def _override_advice(check: Precondition) -> str:
+    if check.waiver:
+        return "; or change only the connected HSMs " + waive(check.waiver, "with")
+    return "; this change has no override"
 
 
 def _check_configured_addresses(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:

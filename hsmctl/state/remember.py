@@ -10,7 +10,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
-from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.rules.notes import has_notes
 from hsmctl.state.rules.observation import (
@@ -56,8 +56,10 @@ def store(history: History, cluster_id: str, observations: Sequence[Observation]
     history.change_memory(cluster_id, append)
 
 
-def remember(history: History, cluster_id: str, earlier: Memory, observations: Sequence[Observation]) -> None:
-    """Store the observations that add information. If the history fails, that is only logged.
+def remember(
+    history: History, cluster_id: str, earlier: Memory, observations: Sequence[Observation]
+) -> HsmctlError | None:
+    """Store the observations that add information. If the history fails, that is logged, and the error returned.
 
     An observation without content is dropped, unless its scope covers a subject with an open problem: having found
     nothing there can close that problem.
@@ -78,12 +80,14 @@ def remember(history: History, cluster_id: str, earlier: Memory, observations: S
         or subjects_with_problems & observation.scope.subjects
     ]
     if not informative:
-        return
+        return None
     try:
         store(history, cluster_id, informative)
     except (Unreachable, Conflict) as error:
         level = logging.WARNING if any(observation.findings for observation in informative) else logging.INFO
         _logger.log(level, "status cannot show this result: %s", error)
+        return error
+    return None
 
 
 def remember_cut_off(history: History, cluster_id: str, now: datetime, host: str, says: str, context: str) -> None:

@@ -30,7 +30,7 @@ class FurtherAspect(StrEnum):
     """The tests whose results `client check` shows under one of the aspects in `ClientAspect`."""
 
     EVERY_HSM = "every HSM"
-    """cloudhsm-cli connects to all HSMs. `ClientAspect.CONNECTION` is that it connects at all."""
+    """cloudhsm-cli connects to all HSMs that work. `ClientAspect.CONNECTION` is that it connects at all."""
     CURRENT_ADDRESSES = "current addresses"
     """cloudhsm-cli has exactly the HSMs' addresses. `ClientAspect.ADDRESSES` is that a component has a valid one."""
     ACCEPTANCE = "accepted certificate"
@@ -89,12 +89,12 @@ def host_test_of(finding: ClientFinding) -> HostTest:
 
 
 def connection_test(host: str) -> HostTest:
-    """Return the test that cloudhsm-cli connects to the HSMs that work."""
+    """Return the test that cloudhsm-cli connects at all."""
     return HostTest(host, CLI, ClientAspect.CONNECTION)
 
 
 def every_hsm_test(host: str) -> HostTest:
-    """Return the test that cloudhsm-cli connects to all HSMs."""
+    """Return the test that cloudhsm-cli connects to all HSMs that work."""
     return HostTest(host, CLI, FurtherAspect.EVERY_HSM)
 
 

@@ -51,7 +51,7 @@ def session_key_entries(entries: Iterable[AuditEntry], *, has_other_hsms: bool) 
                 if handle in undecided and undecided[handle][0].session == entry.session:
                     end_as_session_key(handle)
         elif entry.opcode in CREATES:
-            for handle in _created_handles(entry):
+            for handle in created_handles(entry):
                 end_as_session_key(handle)  # a token key keeps its handle until its tombstone
                 undecided[handle] = [entry]
                 handles_by_session[entry.session].add(handle)
@@ -73,7 +73,7 @@ def session_key_entries(entries: Iterable[AuditEntry], *, has_other_hsms: bool) 
     return about_session_keys
 
 
-def _created_handles(creation: AuditEntry) -> tuple[int, ...]:
+def created_handles(creation: AuditEntry) -> tuple[int, ...]:
     """Return the handles of the new keys. A second handle of an unwrapped key is that of the wrapping key."""
     if creation.opcode == "CN_GENERATE_KEY_PAIR":
         return creation.handles

@@ -271,6 +271,8 @@ class ClientFinding(Finding):
     """The component's release, if it is known."""
     unhealthy_hsms: tuple[str, ...] = ()
     """The HSMs whose failure explains why the host is not connected to all."""
+    reaches_working: bool = False
+    """Whether the host is known to miss only HSMs that have failed."""
     connected: int = 0
     """To how many HSMs a host is connected, if not to all."""
     is_pending: bool = False

@@ -8,8 +8,11 @@ under the subjects `lost-keys app` and `baseline /path/keys.json`. They are *twi
 its record in the journal keeps later checks from reporting the key again.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import datetime
 from enum import StrEnum
 from typing import Any
 
@@ -18,6 +21,7 @@ from hsmctl.base.typed_json import read_as
 from hsmctl.state.rules.observation import SeenKey, StoredFinding, Subject, Topic
 
 DISMISSAL_RECORD = "problem-dismissed"
+_SHARE = "lost_share"
 
 
 class ExpectedBy(StrEnum):
@@ -69,6 +73,34 @@ def lost_key_of(finding: StoredFinding) -> SeenKey:
         return read_as(SeenKey, finding.details)
     except ValueError:
         return SeenKey(label=finding.name)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LostShare:
+    """How many of the keys that one check has missed are lost, if the logs do not tell which."""
+
+    lost: int
+    gone: int
+    missed_at: datetime
+
+
+def with_share(finding: StoredFinding, share: LostShare) -> StoredFinding:
+    """Return the finding about a key that is one of those."""
+    return replace(finding, details={**read_as(dict[str, object], finding.details), _SHARE: json_value(share)})
+
+
+def share_of(finding: StoredFinding) -> LostShare | None:
+    """Return what `with_share` has stored; None if the key is known to be lost."""
+    with suppress(ValueError):
+        return read_as(LostShare, read_as(dict[str, object], finding.details).get(_SHARE))
+    return None
+
+
+def ended_losses(losses: Iterable[StoredFinding], back: Collection[StoredFinding]) -> set[str]:
+    """Return the ids of the problems that end when these keys are back. The rest of a share was then deleted."""
+    back_counts = Counter(map(share_of, back))
+    deleted = (loss for loss in losses if (share := share_of(loss)) and back_counts[share] >= share.lost)
+    return {loss.problem_id for loss in (*back, *deleted)}
 
 
 def _may_be_same(first: SeenKey, second: SeenKey) -> bool:

@@ -119,6 +119,7 @@ def _observation_fields(observation: Observation) -> dict[str, object]:
         "method": observation.scope.method,
         "subjects": sorted(observation.scope.subjects),
         "hsms": observation.scope.hsms,
+        **({"silent": observation.scope.silent} if observation.scope.silent else {}),
         "findings": [_finding_fields(finding) for finding in observation.findings],
         "sightings": observation.sightings,
         "verdict": observation.verdict,

@@ -120,9 +120,11 @@ class OwnedKeys:
     """The last complete listing of each owner."""
     absences: tuple[Absence, ...] = ()
     recognized: int = 0
-    """How many gone keys had a logged deletion."""
+    """How many gone keys had a logged deletion with their own handle."""
     unexplained: int = 0
-    """How many had none, and could not be called lost either."""
+    """How many had none, while the logs had enough other deletions."""
+    known_handles: tuple[int, ...] = ()
+    """While deletions are still counted, the last handles that explain no gone key, because each is another key's."""
 
     def without(self, is_explained: Callable[[Absence, SeenKey], bool]) -> OwnedKeys:
         """Return it without some of the gone keys."""

@@ -111,6 +111,8 @@ def _with_offsets(value: StoredCertificates | MaterialExpiries) -> object:
 
 # What a sync check adds to its own observation.
 KEY_DIGESTS = Note("inventory", StoredKeyDigests, MONTH, form=KEY_DIGESTS_FORM, to_json=StoredKeyDigests.to_json)
+WORKING_KEY_DIGESTS = replace(KEY_DIGESTS, name="inventory of working HSMs")
+"""The same beside a failed HSM. It tells the age of keys, while the guards keep the last listing of all HSMs."""
 MISSING_TIMES = Note("listing", MissingTimes, MONTH)
 OWNED_KEYS = Note("owned_keys", OwnedKeys, MONTH, form=StoredForm(OwnedKeys, required=["hsm_type", "listings"]))
 MISSED_DELETIONS = Note("missed_deletions", dict[str, MissedDeletions], MONTH)
@@ -136,6 +138,10 @@ OUT_OF_STEP = Note("out_of_step:{}", OutOfStep, UNTIL_REPLACED)
 """About the ids of the HSM that was behind or away and of the other one, with a space between them."""
 HSM_DISMISSAL = Note("dismissed_hsm:{}", HsmDismissal, UNTIL_REPLACED)
 """About an HSM that an operator has dismissed, or that hsmctl has deleted while it was out of step."""
+BEFORE_FAILURE = Note("hsms_before_failure", tuple[str, ...], UNTIL_REPLACED)
+"""The HSMs that the cluster had when one of them failed; none once it is back at that size."""
+ACCEPTED_HSMS = Note("accepted_hsms", tuple[str, ...], UNTIL_REPLACED)
+"""The HSMs that the cluster had when an operator accepted that it has more than before a failure."""
 
 # Expiries.
 CERTIFICATES = Note("certificates of {}", StoredCertificates, UNTIL_REPLACED, to_json=_with_offsets)

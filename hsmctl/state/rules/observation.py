@@ -130,6 +130,8 @@ class Scope:
     """The parts of the cluster that were seen completely."""
     hsms: tuple[str, ...] = ()
     """The ids of the cluster's HSMs at that time."""
+    silent: tuple[str, ...] = ()
+    """The failed HSMs that did not answer, if all others did. No subject is complete then."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

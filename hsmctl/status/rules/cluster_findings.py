@@ -10,21 +10,15 @@ from datetime import datetime
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.base.command import Command, OptionValue
-from hsmctl.base.evidence import Ok, value_or
+from hsmctl.base.evidence import value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import duration, pluralize
-from hsmctl.cluster.rules.count_gaps import end_of_copy
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.offline_ca import continuation_command
 from hsmctl.cluster.rules.parking import Parking
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
-from hsmctl.sync.rules.advice.left_over import left_over_hsms
-from hsmctl.sync.rules.advice.next_steps import left_over_steps, with_resumption
-from hsmctl.sync.rules.advice.repair_checklist import checklist_of_steps
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, SyncSeverity
 from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 
 _UNKNOWN_STATE_ADVICE = Fix(says="this version of hsmctl does not know the state; see the CloudHSM console, or upgrade")
@@ -107,52 +101,6 @@ def _void_csr_problem(state_finding: Problem, cluster: Cluster) -> Problem:
         "the first HSM was replaced, or the CSR was tampered with",
         remedy=Remedy(fix=fix),
     )
-
-
-def judge_left_over(facts: Facts) -> Iterator[Problem]:
-    """Report the HSMs that were bought in vain, unless a repair is still running or the settings ask for so many."""
-    if len(existing_hsms(facts.cluster)) <= (facts.size.min_hsms or 0):
-        return
-    for left_over in left_over_hsms(facts.situation, _reporting_hsms(facts)):
-        hsm_id = left_over.hsm.hsm_id
-        faults = (FaultyHsm(hsm, facts.situation) for hsm in (left_over.hsm, left_over.successor))
-        if any(faulty.has_failed or faulty.lacked_keys for faulty in faults):
-            continue  # the repair of that one ends with the right size
-        if _may_lack_keys(facts, hsm_id):
-            continue  # it may have a last copy, or the other HSM may be the one to go
-        steps = with_resumption(left_over_steps(left_over, facts.situation), facts.situation)
-        why = f"for {left_over.faulty_id}, whose place {left_over.successor.hsm_id} has taken"
-        if left_over.is_for_keys:
-            why = "while keys differed"
-        elif left_over.is_faulty_hsm_back:
-            why = f"for {left_over.faulty_id}, which is healthy now"
-        yield Problem(
-            topic=StatusTopic.OPERATION,
-            severity=StatusSeverity.PENDING if facts.planned else StatusSeverity.WARNING,
-            cause=Cause.LEFT_BEHIND,
-            brief="one HSM too many",
-            says=f"{hsm_id} is one HSM too many, and is billed: it was bought {why}",
-            about=f"surplus {hsm_id}",
-            hsms=(hsm_id,),
-            remedy=Remedy(fix=steps[0].fix, steps=steps, repair=checklist_of_steps(steps)),
-        )
-
-
-def _may_lack_keys(facts: Facts, hsm_id: str) -> bool:
-    """Return whether a key is missing on an HSM, or the key counts differ for longer than a copy may take."""
-    situation = facts.situation
-    findings = facts.coverage.value.findings if isinstance(facts.coverage, Ok) else ()
-    gaps = [gap for gap in findings if gap.name == KEY_METRIC and gap.hsms]
-    may_be_copy = any(gap.severity is SyncSeverity.NOTE for gap in gaps) or end_of_copy(situation.key_counts, facts.at)
-    is_lasting = bool(gaps or situation.leaving(hsm_id).extra_keys) and not may_be_copy
-    return is_lasting or any(not problem.vanished_in for problem in situation.key_problems)
-
-
-def _reporting_hsms(facts: Facts) -> list[Hsm]:
-    """Return the HSMs whose health is known; none while HSMs may differ, because one can return with a last copy."""
-    if not isinstance(facts.coverage, Ok) or facts.coverage.value.problems or facts.situation.key_problems:
-        return []
-    return [hsm for hsm in facts.cluster.active_hsms if value_or(facts.unhealthy, {}).get(hsm.hsm_id)]
 
 
 def _with_message(sentence: str, message: str) -> str:

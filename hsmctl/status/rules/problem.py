@@ -48,9 +48,9 @@ class StatusSeverity(Scale):
         return cls[word.level.name]
 
     def graded_mark(self, grade: Grade | None) -> Mark:
-        """Return the mark, such as ✓, for this severity. That of OK shows how strong the evidence is."""
-        if self is StatusSeverity.OK and grade is not None:
-            return grade.mark
+        """Return the mark, such as ✓, for this severity. That of OK shows the evidence: without any, no tick."""
+        if self is StatusSeverity.OK:
+            return grade.mark if grade else Mark.UNPROVEN
         return self.mark
 
 

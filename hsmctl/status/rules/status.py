@@ -31,7 +31,6 @@ from hsmctl.status.rules.client_findings import (
 from hsmctl.status.rules.cluster_findings import (
     judge_hsm_type,
     judge_hsms,
-    judge_left_over,
     judge_parking,
     judge_state,
     judge_zones,
@@ -40,6 +39,7 @@ from hsmctl.status.rules.cluster_findings import (
 )
 from hsmctl.status.rules.deleted_cluster import deleted_cluster_problem
 from hsmctl.status.rules.drill_leftovers import is_being_tested
+from hsmctl.status.rules.extra_hsm_findings import judge_extra_hsms
 from hsmctl.status.rules.fact_findings import (
     interrupted_operation_problems,
     journal_damage_problems,
@@ -201,7 +201,7 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
         yield with_continuation_advice(judge_state(cluster), facts)
         yield from judge_hsms(cluster, facts.size)
     yield from judge_zones(cluster, facts.size)
-    yield from judge_left_over(facts)
+    yield from judge_extra_hsms(facts)
     yield from _judge_source(facts.has_void_csr, StatusTopic.STATE, "CSR", lambda _: ())
     yield from _judge_source(facts.unhealthy, StatusTopic.HSM, "health", partial(judge_health, facts))
     for finding in _judge_source(

@@ -29,7 +29,7 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.user import UserDefect
 from hsmctl.state.rules.earlier_releases import UNFINISHED_VERDICTS
 from hsmctl.state.rules.lost_keys import is_lost_key
-from hsmctl.state.rules.observation import HOST_TOPICS, Method, Topic
+from hsmctl.state.rules.observation import HOST_TOPICS, Method, Observation, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.state.rules.ownership import is_excused
 from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
@@ -110,7 +110,7 @@ def _counts_are_explained(finding: SyncFinding, report: CoverageReport, stored: 
     is_new_gap_of_users = finding.name == USER_METRIC and finding.severity is SyncSeverity.NOTE
     if finding.kind is not EvidenceKind.COUNT or not (finding.hsms or is_new_gap_of_users):
         return False
-    counts = report.evidence.counts.get(finding.name, {}).values()
+    counts = report.evidence.compared_counts(finding.name).values()
     gap = max(counts, default=0) - min(counts, default=0)
     if finding.name == USER_METRIC:
         return gap <= sum(
@@ -227,20 +227,27 @@ def _changing_count_findings(report: CoverageReport) -> Iterator[Problem]:
 
 
 def _common_count(facts: Facts, evidence: ClusterEvidence, metric: str) -> int | None:
-    """Return the count that every active HSM reports; None if one is missing or differs.
+    """Return the count that every HSM reports, apart from silent ones; None if one is missing or differs.
 
     The evidence has the counts of the last minute that all HSMs have in common. With an unhealthy HSM that minute can
     be long ago, so the newer counts of the working HSMs must agree too.
     """
     series = evidence.series.get(metric, {})
+    working_ids = _counted_ids(facts, evidence)
     working_series = {hsm_id: samples for hsm_id, samples in series.items() if not facts.is_unhealthy(hsm_id)}
     if len(working_series) < len(series) and len(set(latest_common_counts(working_series).values())) > 1:
         return None  # the counts of all HSMs are from before the failure
-    counts = evidence.counts.get(metric, {})
+    counts = {hsm_id: count for hsm_id, count in evidence.counts.get(metric, {}).items() if hsm_id in working_ids}
     numbers = set(counts.values())
-    if len(numbers) == 1 and set(evidence.active) <= set(counts):
+    if len(numbers) == 1 and counts.keys() >= working_ids:
         return numbers.pop()
     return None
+
+
+def _counted_ids(facts: Facts, evidence: ClusterEvidence) -> set[str]:
+    """Return the HSMs whose counts are compared. Only an earlier check can have found one to be mute."""
+    mute_ids = {*facts.unhealthy_ids}.difference(evidence.counts.get(KEY_METRIC, ()))
+    return {*evidence.compared} - mute_ids
 
 
 def _count_finding(topic: StatusTopic, metric: str, count: int, noun: str, evidence: ClusterEvidence) -> Problem:
@@ -248,7 +255,7 @@ def _count_finding(topic: StatusTopic, metric: str, count: int, noun: str, evide
         topic=topic,
         severity=StatusSeverity.OK,
         brief=f"{count:,}",
-        says=f"{count:,} {noun} on each of {len(evidence.counts[metric])} HSMs",
+        says=f"{count:,} {noun} on each of {len(evidence.compared_counts(metric))} HSMs",
         about=metric,
         grade=Grade.INFERRED,
         measurement=Measurement(value=count),
@@ -301,11 +308,12 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
             as_of=last_check.at,
         )
         if last_check.verdict in UNFINISHED_VERDICTS:
-            result = replace(
-                result, brief="checked", says="incomplete; what it found is listed for as long as it matters"
-            )
+            says = "incomplete; what it found is listed for as long as it matters"
+            result = replace(result, brief="incomplete", says=says, grade=None)
         elif not last_check.passed:
-            result = replace(result, brief="checked", says="failed; its problems stay listed until they are fixed")
+            result = replace(
+                result, brief="failed", says="failed; its problems stay listed until they are fixed", grade=None
+            )
         candidates.append(replace(result, says=f"last sync check: {result.says}{excused}"))
     if candidates:
         worst = min(candidates, key=lambda result: result.severity.rank)
@@ -334,7 +342,7 @@ def _has_own_problem(unseen: SyncFinding, facts: Facts, clients_with_problems: s
     """Return whether another line of `status` reports why a check could not see something, or that is gone."""
     if unseen.kind is EvidenceKind.HSM:
         is_gone = all(hsm.hsm_id != unseen.name for hsm in existing_hsms(facts.cluster))
-        return is_gone or facts.is_unhealthy(unseen.name)
+        return is_gone or any(hsm.hsm_id == unseen.name for hsm in facts.situation.failed_hsms)
     if unseen.kind is EvidenceKind.CONNECTION and unseen.name in clients_with_problems:
         return True
     if follows_from_hosts(_convert_finding(unseen), facts, clients_with_problems):
@@ -399,7 +407,7 @@ def _judge_earlier_copy(finding: SyncFinding, stored: OpenProblem, facts: Facts)
     counts agree, or if the cluster is parked, which means kept without HSMs on purpose.
     """
     seen_at = stored.found_in.at
-    if isinstance(facts.coverage, Ok) and _are_equal_after(facts, facts.coverage.value, seen_at):
+    if isinstance(facts.coverage, Ok) and _are_equal_after(facts, facts.coverage.value, stored.found_in):
         return
     if facts.parking:
         return  # no check can tell before it has HSMs again
@@ -417,9 +425,11 @@ def _judge_earlier_copy(finding: SyncFinding, stored: OpenProblem, facts: Facts)
     )
 
 
-def _are_equal_after(facts: Facts, report: CoverageReport, seen_at: datetime) -> bool:
-    """Return whether the key counts are newer than `seen_at`, agree, and are steady enough to reveal one key."""
-    is_later = all(counts.at and counts.at > seen_at for counts in report.hsms)
+def _are_equal_after(facts: Facts, report: CoverageReport, check: Observation) -> bool:
+    """Return whether the HSMs of a check have newer key counts that agree, and are steady enough to reveal one key."""
+    counted_ids = _counted_ids(facts, report.evidence)
+    compared = (counts for counts in report.hsms if counts.hsm_id not in check.scope.silent)
+    is_later = all(counts.hsm_id in counted_ids and counts.at and counts.at > check.at for counts in compared)
     return is_later and report.smallest_gap == 1 and _common_count(facts, report.evidence, KEY_METRIC) is not None
 
 

@@ -81,6 +81,7 @@ from hsmctl.sync.rules.checking.result import (
 )
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge_parked
+from hsmctl.sync.rules.evidence.gone_keys import unfollowed_keys
 from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.replicas.comparison import Report, only_cluster
 from hsmctl.token.replicas import cluster_tokens
@@ -345,7 +346,9 @@ class SyncChecks(Service):
         report = checks.read(cluster, levels, memory, host, deadline, absent_users=absent_users)
         report = checks.allow_for_running_change(cluster, report, began)
         report = checks.with_observation(cluster, report, memory, began, deadline, is_sync_check=True)
-        self._remember(cluster.cluster_id, memory, report.observation, *report.notes)
+        observations = [*filter(None, [report.observation]), *report.notes]
+        if (error := remember(self.connection.history, cluster.cluster_id, memory, observations)) and report.gone_keys:
+            report = report.with_unseen(unfollowed_keys(report.gone_keys, error))
         report = checks.with_steps(cluster, report, memory, deadline)
         if report.evidence.keys is not None:
             store_key_names(self.connection.settings, cluster.cluster_id, (key.label for key in report.evidence.keys))
@@ -552,10 +555,10 @@ class SyncChecks(Service):
             check = with_exit_code(past_evidence(result.report, observation.at), code)
             self._add_to_history(replace(check, leaves_problem=result.leaves_problem), frozenset())
 
-    def _remember(self, cluster_id: str, memory: Memory, observation: Observation | None, *notes: Observation) -> None:
-        """Store an observation and its notes on certificates, for `status`, metrics and the guards."""
+    def _remember(self, cluster_id: str, memory: Memory, observation: Observation | None) -> None:
+        """Store an observation for `status`, metrics and the guards."""
         if observation:
-            remember(self.connection.history, cluster_id, memory, [observation, *notes])
+            remember(self.connection.history, cluster_id, memory, [observation])
 
     def _add_to_history(self, check: PastCheck, keys: frozenset[Identity]) -> None:
         """Add a check to `sync history`."""

@@ -135,6 +135,8 @@ class CoverageDocument:
     hsms: tuple[HsmCounts, ...]
     gone_keys: tuple[str, ...] = ()
     """The keys that an earlier check listed and no HSM has, while their deletion is neither confirmed nor ruled out."""
+    working_hsms_agree: str | None = None
+    """A sentence, if the HSMs that work agree, and only a failed one keeps the check from passing."""
 
 
 def coverage_document(result: EvidenceResult, aws_requests: int) -> CoverageDocument:
@@ -168,6 +170,7 @@ def coverage_document(result: EvidenceResult, aws_requests: int) -> CoverageDocu
         compared=report.compared,
         hsms=report.hsms,
         gone_keys=report.gone_keys,
+        working_hsms_agree=report.agreement or None,
     )
 
 
@@ -229,6 +232,8 @@ def coverage_lines(coverage: CoverageDocument, page: Page) -> Iterator[str]:
 
 def coverage_problem_lines(coverage: CoverageDocument, page: Page, *, is_brief: bool = False) -> Iterator[str]:
     """Yield the findings, the keys that are gone, and the client hosts that were skipped, with their next steps."""
+    if coverage.working_hsms_agree:
+        yield f"{Mark.REPORTED.glyph} {page.clusters.short(coverage.cluster_id)}: {coverage.working_hsms_agree}"
     yield from problem_lines(_problems(coverage, page, is_brief=is_brief))
     if gone := gone_keys_sentence(coverage.gone_keys):
         yield f"{Mark.UNPROVEN.glyph} {page.clusters.short(coverage.cluster_id)}: {gone}"
@@ -345,7 +350,7 @@ def coverage_check(coverage: CoverageDocument) -> MonitoringResult:
         figures["keys"] = coverage.keys
     says = f"{coverage.says}. {coverage.checked} {gone_keys_sentence(coverage.gone_keys)}".rstrip()
     if first_findings:
-        says = f"{coverage.verdict}: {first_findings}"
+        says = f"{coverage.verdict}: " + ". ".join(filter(None, (coverage.working_hsms_agree, first_findings)))
     check = MonitoringResult(level=SyncVerdict(coverage.verdict).level, says=says, figures=figures, cases=cases)
     return check.with_exit_code(coverage.exit)
 

@@ -10,7 +10,7 @@ from collections.abc import Collection
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import Conflict, Unreachable
-from hsmctl.base.text_format import age
+from hsmctl.base.text_format import age, and_more
 from hsmctl.cli.session import Session
 from hsmctl.cluster.rules.host_tests import is_shown_by
 from hsmctl.host.rules.client_check import ClientFinding
@@ -29,7 +29,7 @@ def other_findings(
     shown_subjects: Collection[Subject] = (),
     shown_findings: Collection[ClientFinding] = (),
 ) -> str:
-    """Return one line with the last sync check and the open problems, each with its age.
+    """Return one line with the last sync check and the open problems.
 
     Args:
         shown_subjects: The parts of the cluster, such as its users, on which the command reports itself. Their problems
@@ -46,13 +46,18 @@ def other_findings(
         last_check = f"last sync check {age(now, check.at)} ago"
         if check.passed:
             last_check += f": {check.says}"
-    unresolved = {}
+    seen_at = {}
     for problem in open_problems(memory.observations, cluster, now):
         is_shown = any(is_shown_by(problem.finding, shown) for shown in shown_findings)
-        if problem.finding.subject not in shown_subjects and not is_shown:
+        if problem.finding.subject not in shown_subjects and not (is_shown or problem.finding.is_new):
             # The problem is worded anew for the present, unless only its sentence was stored.
             finding = current_finding(problem, cluster)
             says = finding.sentence if finding else problem.finding.says
-            unresolved[says] = f"unresolved, last seen {age(now, problem.found_in.at)} ago: {says}"
-    named = list(unresolved.values())[:_MOST_NAMED]
+            seen_at[says] = problem.found_in.at
+    named = []
+    if seen_at:
+        sentences = list(seen_at)[:_MOST_NAMED]
+        if len(seen_at) > _MOST_NAMED:
+            sentences.append(and_more(len(seen_at) - _MOST_NAMED))
+        named.append(f"unresolved, last seen {age(now, max(seen_at.values()))} ago: " + join_text("; ", sentences))
     return join_text("; ", [last_check, *named] if check else [*named, last_check])  # a command ends its line

@@ -18,6 +18,7 @@ from hsmctl.base.pem import from_hex
 from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import end_of_limit
+from hsmctl.cluster.silent_hsms import SilentHsms
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
@@ -134,9 +135,9 @@ class CoverageWatch:
                 return KeyPresence(everywhere=False, says=says, fix=check)
             clock.sleep(_POLL_SECONDS)
         connected = len(session.hsms())
-        members = self._connection.account.find_in_any_region(cluster_id).member_count
-        if connected < members:
-            why = f"{host} is connected to {connected} of {members} HSMs"
+        cluster = self._connection.account.find_in_any_region(cluster_id)
+        if connected < cluster.member_count:
+            why = self._connection.use(SilentHsms).shortfall(cluster, host, connected)
             return _unknown_coverage(why, Command("client check", host, cluster=SAME_CLUSTER))
         return KeyPresence(
             everywhere=True, says=f"on every HSM, as cloudhsm-cli reports for {pluralize(connected, 'HSM')}"

@@ -268,7 +268,7 @@ class ReplicaChecks(Service):
         problems = unclosed_problems(memory.observations)
         observation = observe_hsms(report, listed, users, problems, now, every_hsm=every_hsm)
         observation = self.use(EvidenceChecks).with_deletions(cluster_id, observation, memory, deadline)
-        observation = self.use(PasswordProblems).complete(cluster_id, observation, problems)
+        observation = self.use(PasswordProblems).complete(cluster_id, observation, observation.scope.subjects, problems)
         return replace(report, observation=observation)
 
     def _new_keys(self, report: Report, made_at: Mapping[Identity, datetime]) -> Mapping[Identity, datetime]:

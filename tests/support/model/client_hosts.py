@@ -87,6 +87,7 @@ class _Console(MemoryConsole):
                     "the cluster rejected the password",
                     Command("user list", cluster=SAME_CLUSTER),
                 )
+        self.true.log_login(self.true.hsms.keys() & {*self.view.hsms}, login.user)
         self.hosts.cloud.timeline.sleep(_LOGIN_SECONDS)
         return _Session(self, login.user)
 

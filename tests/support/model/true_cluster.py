@@ -103,6 +103,8 @@ class TrueCluster:
         self.policy_faults = set()
         self.is_busy = False
         self.is_noisy = False
+        self.logs_logins = False
+        """Whether hsmctl's own logins are logged. Without them no log is known to be whole, and no key is lost."""
         self.copied_at = LONG_AGO
         """When the last copy ends that takes more than a minute."""
         self._noise = Random(f"noise {cluster_id} {chance.getstate()[1][1]}")
@@ -266,6 +268,10 @@ class TrueCluster:
             self.changed_at = now
         if opcode:
             self._log(hsm, opcode, **({"handles": (handle,)} if handle else {"user": name}))
+
+    def log_login(self, hsm_ids, user):
+        for hsm_id in hsm_ids if self.logs_logins else ():
+            self._log(self.hsms[hsm_id], "CN_LOGIN", user=user)
 
     def _log(self, hsm, opcode, **subject):
         at = moment(self._timeline.now)

@@ -8,6 +8,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.full_disk import full_disk
 from support.host.memory_clients import ADMIN_PASSWORD, Stored
 from support.state.remembered import damage
 from support.status.scheduled_world import ScheduledWorld
@@ -21,7 +22,7 @@ from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.note_values import Absence, KeyCheck, OwnedKeys
 from hsmctl.state.rules.notes import KEY_DIGESTS, MISSING_TIMES, OWNED_KEYS, ROSTER
-from hsmctl.sync.rules.evidence.gone_keys import find_losses
+from hsmctl.sync.rules.evidence.gone_keys import judge_absences
 from hsmctl.sync.rules.evidence.sightings import seen_key
 
 CRON = "sync check --all-clusters --require-keys"
@@ -67,14 +68,24 @@ class Logs:
     def stream_starts(self, cluster_id):
         return {}
 
-    def entries(self, cluster_id, hsm_id, since, until, **_):
+    def entries(self, cluster_id, hsm_id, since, until, *, search, most):
         self.reads += 1
         if hsm_id in self.denied:
             raise Denied("logs:FilterLogEvents", "not authorized")
         until = min(until, self.clock.now() - self.delay)
-        return AuditLogEntries(
-            entries=[entry for entry in self.held[hsm_id] if since <= entry.at <= until and not self.missing(entry)]
-        )
+        entries = [entry for entry in self.held[hsm_id] if since <= entry.at <= until and not self.missing(entry)]
+        entries = [entry for entry in entries if _matches(entry, search)]
+        cut_at = entries[-most].at if len(entries) > most else None
+        return AuditLogEntries(entries=entries[-most:], cut_at=cut_at)
+
+    def oldest_entry(self, cluster_id, hsm_id, since, until):
+        return next((entry for entry in self.held[hsm_id] if since <= entry.at <= until), None)
+
+
+def _matches(entry, search):
+    text = entry.opcode + "".join(f" Key Handle: {handle}" for handle in entry.handles)
+    is_wanted = any(term in text for term in search.any_of) or not search.any_of
+    return is_wanted and not any(term in text for term in search.none_of)
 
 
 class LoggedWorld(ScheduledWorld):
@@ -372,11 +383,7 @@ def have_another_response(world):
         are_denied,
         are_denied_for_the_hsm_that_logged_it,
         name_no_handle,
-        number_keys_otherwise,
-        call_it_a_session_key,
-        have_another_opcode,
         have_another_opcode_and_field,
-        have_another_response,
     ],
 )
 def test_a_deletion_stays_quiet_and_is_named_for_an_hour(world, logs):
@@ -385,6 +392,15 @@ def test_a_deletion_stays_quiet_and_is_named_for_an_hour(world, logs):
     assert [ran.code for ran in checks] == [0] * 4
     assert GONE in checks[1].out
     assert (GONE in checks[-1].out) == bool(world.audit.denied)
+
+
+@pytest.mark.parametrize(
+    "logs", [number_keys_otherwise, call_it_a_session_key, have_another_opcode, have_another_response]
+)
+def test_a_deletion_in_another_form_explains_it_after_a_quarter_of_an_hour(world, logs):
+    logs(world)
+    checks = [world.check(after=minutes * MINUTE) for minutes in (5, 15, 60)]
+    assert [(ran.code, GONE in ran.out) for ran in checks] == [(0, True), (0, False), (0, False)]
 
 
 @pytest.mark.parametrize(("days", "code"), [(6, 1), (8, 0)])
@@ -405,13 +421,16 @@ def test_other_entries_do_not_hide_a_loss(world, opcode):
     assert world.check(after=15 * MINUTE).code == 1
 
 
-@pytest.mark.parametrize(("recognized", "unexplained", "code"), [(0, 0, 0), (1, 0, 1), (1, 1, 0), (2, 1, 1)])
-def test_other_deletions_hide_a_loss_until_as_many_were_recognized(world, recognized, unexplained, code):
-    for key in KEYS[4 : 4 + unexplained]:
-        world.delete(key, handles=(4711,))
+@pytest.mark.parametrize(("recognized", "unexplained", "code"), [(0, 0, 0), (2, 0, 0), (3, 0, 1), (3, 3, 0), (4, 3, 1)])
+def test_another_deletion_hides_a_loss_until_three_keys_and_most_have_matched(world, recognized, unexplained, code):
+    others = [replace(KEY, label=f"old-{n}", reference=f"0x{n:016x}", check_value=f"0x{n}") for n in range(100, 107)]
+    world.hold(*KEYS, *others)
+    world.check()
+    for handle, key in enumerate(others[:unexplained], 4711):
+        world.delete(key, handles=(handle,))
     world.check()
     assert world.check(after=60 * MINUTE).code == 0
-    for key in KEYS[1 : 1 + recognized]:
+    for key in others[3 : 3 + recognized]:
         world.delete(key)
     world.check()
     world.lose()
@@ -424,10 +443,90 @@ def test_a_frequent_opcode_that_was_left_out_may_have_been_the_deletion():
     listed, missed = (KeyCheck(began=at, ended=at, hsms=HSMS[:1]) for at in (NOW, NOW + timedelta(minutes=5)))
     absence = Absence(owner="crypto_user", keys=(seen_key(KEY),), listed=listed, missed=missed)
     login = AuditEntry(at=NOW, sequence=0, opcode="CN_LOGIN", code=0, response="")
-    later = replace(login, at=NOW + timedelta(hours=1), sequence=1, opcode="CN_DESTROY_OBJECT")
+    later = replace(login, at=NOW + timedelta(hours=1), sequence=1, opcode=TOMBSTONE, handles=(99,))
     log = HsmLog(entries=[login, later])
-    assert find_losses(OwnedKeys(), [absence], {HSMS[0]: log}) == [absence]
-    assert not find_losses(OwnedKeys(), [absence], {HSMS[0]: replace(log, left_out={later.opcode: later.at})})
+    for left_out, loss_count in (({}, 1), ({later.opcode: later.at}, 0)):
+        _, losses = judge_absences(OwnedKeys(), [absence], {HSMS[0]: replace(log, left_out=left_out)}, ())
+        assert len(losses) == loss_count
+
+
+def ends_a_session_key(world):
+    world.audit.add("CN_DESTROY_OBJECT", handles=(99,))
+
+
+def makes_and_deletes_a_key(world):
+    world.audit.add("CN_GENERATE_KEY_PAIR", handles=(98, 99))
+    world.audit.add(TOMBSTONE, handles=(98, 99))
+
+
+def deletes_a_listed_key(world):
+    world.delete(KEYS[1])
+
+
+@pytest.mark.parametrize("application", [ends_a_session_key, makes_and_deletes_a_key, deletes_a_listed_key])
+def test_these_deletions_hide_no_loss(world, application):
+    world.lose()
+    application(world)
+    world.check()
+    assert LOST in world.check(after=15 * MINUTE).out
+
+
+def test_a_key_that_came_and_went_before_the_listing_hides_no_loss(world):
+    world.clock.sleep(MINUTE)
+    makes_and_deletes_a_key(world)
+    world.check(after=MINUTE)
+    world.lose()
+    world.check()
+    assert LOST in world.check(after=15 * MINUTE).out
+
+
+def test_both_handles_of_a_pair_count_and_each_only_once(world):
+    for key in KEYS[:3]:
+        world.delete(key, handles=(98, 99))
+    world.check()
+    ran = world.check(after=15 * MINUTE)
+    assert ran.code == 1
+    assert "1 of these 3 keys is lost: db-kek-000, " in ran.out
+    assert "1 of these 3 keys is lost" in world.type("status").out
+    world.hold(KEY, *KEYS[3:])
+    assert world.check().code == 0
+
+
+def test_a_key_that_is_back_ends_only_its_part_of_a_loss(world):
+    for key in KEYS[:3]:
+        world.delete(key, handles=(99,))
+    world.check()
+    assert "2 of these 3 keys are lost" in world.check(after=15 * MINUTE).out
+    world.hold(KEY, *KEYS[3:])
+    assert world.check().code == 1
+
+
+@pytest.mark.parametrize("offset", [0, 5000])
+def test_a_month_of_deletions_stays_quiet_whatever_the_logs_call_a_key(world, offset):
+    chance = random.Random(offset)
+    temporary = {}
+    for _ in range(30):
+        for pause in (DAY, 5 * MINUTE, 15 * MINUTE):
+            for _ in range(chance.randrange(8)):
+                world.clock.sleep(chance.randrange(30))
+                handle = chance.randrange(100, 108)
+                ends_a_session_key(world)
+                if key := temporary.pop(handle, None):
+                    world.delete(key, handles=(handle + offset,))
+                else:
+                    temporary[handle] = replace(KEY, reference=f"0x{handle:x}", check_value=hex(chance.getrandbits(24)))
+                    world.hold(*world.keys_of_cli, temporary[handle])
+                    world.audit.add("CN_GENERATE_KEY", handles=(handle + offset,))
+            assert world.check(CRON, after=pause).code == 0
+
+
+def test_a_gone_key_fails_a_check_that_cannot_be_stored(world):
+    with full_disk():
+        assert world.check().code == 0
+        world.lose()
+        ran = world.check()
+    assert ran.code == 6
+    assert "1 key may be lost, and hsmctl cannot store that" in ran.out
 
 
 def test_busy_hours_raise_only_the_true_alarm(world):
@@ -515,3 +614,32 @@ def test_a_check_replaces_an_unreadable_note(world, note):
     damage(world.stored_history, note)
     assert world.check().code == 0
     assert isinstance(note.newest(world.stored_history.memory(CLUSTER).observations), note.kind)
+
+
+def use_many_session_keys(world):
+    for _ in range(600):
+        world.clock.sleep(0.1)
+        world.audit.add("CN_GENERATE_KEY", handles=(7000,))
+        world.audit.add("CN_DESTROY_OBJECT", handles=(7000,))
+
+
+def test_in_a_large_log_a_short_lived_key_hides_no_loss(world):
+    world.lose()
+    makes_and_deletes_a_key(world)
+    world.check()
+    use_many_session_keys(world)
+    assert LOST in world.check(after=15 * MINUTE).out
+
+
+@pytest.mark.parametrize(("is_logged", "code"), [(True, 0), (False, 1)])
+def test_more_keys_than_can_be_searched_at_once(world, is_logged, code):
+    many = [replace(KEY, label=f"old-{n}", reference=f"0x{n:016x}", check_value=f"0x{n}") for n in range(100, 400)]
+    world.hold(*KEYS, *many)
+    world.check()
+    world.hold(*KEYS)
+    for handle in range(100, 400) if is_logged else ():
+        world.clock.sleep(0.1)
+        world.audit.add("CN_DESTROY_OBJECT", handles=(handle,))
+    world.check()
+    use_many_session_keys(world)
+    assert [world.check(after=15 * MINUTE).code for _ in range(2)] == [code] * 2

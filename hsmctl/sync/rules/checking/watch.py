@@ -108,11 +108,12 @@ def _is_problem_of(stored: StoredFinding, finding: SyncFinding) -> bool:
 def _has_read_source(finding: SyncFinding, evidence: ClusterEvidence) -> bool:
     """Return whether a check could have repeated a finding. Counts are never stored, and a history can fail."""
     if finding.kind is EvidenceKind.COUNT:
-        return evidence.counts.get(finding.name, {}).keys() >= {*evidence.member_ids} and not evidence.unhealthy
+        are_counted = evidence.counts.get(finding.name, {}).keys() >= {*evidence.answering_ids}
+        return are_counted and {*evidence.unhealthy} <= {*evidence.silent} - {*finding.hsms}
     if finding.source is EvidenceLevel.CONTROL:
         return finding.source not in evidence.failures
     if is_cluster_problem(finding):
-        return evidence.reaches_all
+        return evidence.reaches_working
     return evidence.users is not None
 
 

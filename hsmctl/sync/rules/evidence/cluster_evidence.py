@@ -345,6 +345,8 @@ class ClusterEvidence:
     """The ids of ACTIVE HSMs that are unhealthy by CloudWatch, or mute; read only if an HSM seems to be silent."""
     mute: tuple[str, ...] = ()
     """Those of them whose metrics have stopped, while the client host misses that many."""
+    silent: tuple[str, ...] = ()
+    """The failed HSMs that cannot be among the host's connections; see `cluster/rules/silent_hsms.py`."""
     counts: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     """The latest CloudWatch values by metric and HSM; of one minute, if the HSMs have one in common."""
     series: Mapping[str, Samples] = field(default_factory=dict)
@@ -443,13 +445,13 @@ class ClusterEvidence:
 
     @property
     def highest_key_count(self) -> HighestKeyCount:
-        """The count with which a listing is compared; unknown unless every ACTIVE HSM has one.
+        """The count with which a listing is compared; unknown unless each of the `compared` HSMs has one.
 
         It proves nothing if the HSMs lack more listed keys than their counts are behind: other keys make up the number.
         """
         if not self.has_all_key_counts:
             return HighestKeyCount()
-        counts = self.counts[KEY_METRIC]
+        counts = self.compared_counts(KEY_METRIC)
         is_changing = self.has_uncounted_key or keeps_changing(self.series.get(KEY_METRIC, {}).values())
         highest = max(counts.values())
         hides_keys = sum(highest - keys for keys in counts.values()) < len(self.missing_keys)
@@ -486,13 +488,17 @@ class ClusterEvidence:
 
         That takes the counts of two HSMs, or of the only one.
         """
-        return self.needs_no_login and len(self.counts.get(KEY_METRIC, {})) >= min(2, len(self.active))
+        return self.needs_no_login and len(self.counts.get(KEY_METRIC, {})) >= min(2, len(self.compared))
 
     @property
     def has_all_key_counts(self) -> bool:
-        """Whether every ACTIVE HSM has a recent key count."""
-        counts = self.counts.get(KEY_METRIC, {})
-        return bool(counts) and counts.keys() >= {*self.active}
+        """Whether each of the `compared` HSMs has a recent key count."""
+        counts = self.compared_counts(KEY_METRIC)
+        return bool(counts) and counts.keys() >= {*self.compared}
+
+    def compared_counts(self, metric: str) -> dict[str, int]:
+        """Return the latest counts, without the last ones of silent HSMs."""
+        return {hsm_id: count for hsm_id, count in self.counts.get(metric, {}).items() if hsm_id not in self.silent}
 
     @property
     def known_keys(self) -> tuple[ReportedKey, ...]:
@@ -531,6 +537,21 @@ class ClusterEvidence:
         return len(self.member_ids)
 
     @property
+    def failed_ids(self) -> tuple[str, ...]:
+        """The members that are DEGRADED, unhealthy or mute."""
+        return tuple(hsm_id for hsm_id in self.member_ids if hsm_id in (*self.unhealthy, *self.degraded))
+
+    @property
+    def answering_ids(self) -> tuple[str, ...]:
+        """The members on which hosts, keys and users are judged: all but the silent ones."""
+        return tuple(hsm_id for hsm_id in self.member_ids if hsm_id not in self.silent)
+
+    @property
+    def compared(self) -> tuple[str, ...]:
+        """The ACTIVE ones among them, whose counts are compared."""
+        return tuple(hsm_id for hsm_id in self.active if hsm_id not in self.silent)
+
+    @property
     def connection_sentence(self) -> str:
         """Say how many HSMs the host reached. One that is not ACTIVE can be among them."""
         if (self.connected or 0) > len(self.active):
@@ -546,17 +567,25 @@ class ClusterEvidence:
         return not self.was_cut_short and (self.connected or 0) >= max(1, self.members)
 
     @property
+    def reaches_working(self) -> bool:
+        """Whether the client host is known to be connected to every HSM that works. A guard needs `reaches_all`."""
+        return not self.was_cut_short and (self.connected or 0) >= max(1, len(self.answering_ids))
+
+    @property
     def reaches_healthy(self) -> bool:
-        """Whether the client host is connected to as many HSMs as AWS does not report as unhealthy."""
-        return self.connected is not None and self.connected >= self.members - len(self.unhealthy)
+        """Whether the failures of HSMs can explain all connections that the client host lacks."""
+        return self.connected is not None and self.connected >= self.members - len({*self.unhealthy, *self.silent})
 
     @property
     def sees_every_hsm(self) -> bool:
-        """Whether the client host and the counts cover the same HSMs, so that both can be compared.
+        """Whether the client host is connected to all HSMs, and none is joining, leaving or has failed."""
+        return self.counts_fit_listing and not self.silent
 
-        The host must be connected to all ACTIVE HSMs, and no HSM may be joining, leaving, degraded or unhealthy.
-        """
-        return self.connected == len(self.active) and not (self.moving or self.degraded or self.unhealthy)
+    @property
+    def counts_fit_listing(self) -> bool:
+        """Whether the client host and the counts cover the same HSMs: no HSM is changing, or has failed and answers."""
+        are_failed_silent = {*self.degraded, *self.unhealthy} <= {*self.silent}
+        return self.connected == len(self.compared) and not self.moving and are_failed_silent
 
     @property
     def sees_every_key(self) -> bool:

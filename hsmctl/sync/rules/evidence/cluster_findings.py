@@ -195,7 +195,11 @@ def _unhealthy_hsm_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
             says = f"It has failed: its metrics have stopped, and {evidence.host} misses an HSM"
         yield SyncFinding(kind, hsm_id, says, SyncSeverity.UNSEEN, level, cause=MUTE if hsm_id in evidence.mute else "")
     for hsm_id in evidence.degraded:
-        yield SyncFinding(kind, hsm_id, "AWS reports it as DEGRADED", SyncSeverity.NOTE, level)
+        if hsm_id in evidence.silent:
+            says = "It is DEGRADED and does not answer, so its keys were not checked"
+            yield SyncFinding(kind, hsm_id, says, SyncSeverity.UNSEEN, level)
+        else:
+            yield SyncFinding(kind, hsm_id, "AWS reports it as DEGRADED", SyncSeverity.NOTE, level)
 
 
 def _missing_count_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
@@ -208,7 +212,7 @@ def _missing_count_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     has_counted_keys = evidence.keys is None or (len(evidence.active) > 1 and not evidence.sees_every_key)
     for metric in evidence.counts:
         hsm_ids = _hsms_without_count(evidence, metric)
-        has_listing = evidence.reaches_all and is_listed.get(metric)
+        has_listing = evidence.reaches_working and is_listed.get(metric)
         cause = NO_COUNTS if metric == KEY_METRIC and has_counted_keys else ""
         if not hsm_ids or (has_listing and not cause):
             continue

@@ -95,6 +95,11 @@ class CoverageReport:
         """What the history stores beside the check's own observation."""
         return *self.roster_notes, *self.certificate_notes
 
+    def with_unseen(self, finding: SyncFinding) -> CoverageReport:
+        """Return the report with one more thing that could not be checked."""
+        findings = (*self.findings, finding)
+        return replace(self, findings=findings, verdict=_verdict(self.evidence, findings))
+
     @property
     def smallest_gap(self) -> int:
         """Return the fewest keys whose loss the counts would show."""
@@ -131,7 +136,7 @@ class CoverageReport:
             sentence = problems[0].sentence
             if len(problems) > 1:
                 sentence += f" (and {pluralize(len(problems) - 1, 'more problem')})"
-            return sentence
+            return ". ".join(filter(None, (self.agreement, sentence)))
         evidence = self.evidence
         if self.parking:
             return f"The cluster is {self.parking.says}"
@@ -145,6 +150,21 @@ class CoverageReport:
         if self.findings or self.gap_limit:
             return "No lasting differences found in the counts of keys and users"
         return f"No differences found in the counts of keys and users on {hsms}"
+
+    @property
+    def agreement(self) -> str:
+        """Say that the working HSMs agree, if only silent ones keep the check from passing; else nothing."""
+        evidence = self.evidence
+        others = (problem for problem in self.problems if problem.cause != COPYING)
+        if not (evidence.silent and evidence.reaches_working and evidence.users is not None):
+            return ""
+        if any(problem.kind is not EvidenceKind.HSM for problem in others):
+            return ""
+        scope = evidence.key_scope
+        compared = scope.compared_keys if scope else pluralize(len(evidence.users), "user")
+        if (count := len(evidence.answering_ids)) == 1:
+            return f"The only working HSM has {compared}"
+        return f"The {count} working HSMs agree on {compared}"
 
     @property
     def summary(self) -> str:
@@ -247,6 +267,8 @@ def _compared_items(evidence: ClusterEvidence, problems: Sequence[SyncFinding]) 
     everywhere = "on every connected HSM"
     if evidence.reaches_all:
         everywhere = "on every HSM"
+    elif evidence.reaches_working:
+        everywhere = "on every working HSM"
     scope = evidence.key_scope
     listings = {
         EvidenceKind.KEY: evidence.keys,

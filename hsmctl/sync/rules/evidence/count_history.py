@@ -23,7 +23,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import USER_METRIC, ClusterEvid
 
 
 class CountHistory:
-    """The counts of one metric on the ACTIVE HSMs, minute by minute.
+    """The counts of one metric on the ACTIVE HSMs that are not silent, minute by minute.
 
     The metric for users is the number of free slots. It is negated, so that a lower count always means "behind".
 
@@ -35,9 +35,9 @@ class CountHistory:
     def __init__(self, evidence: ClusterEvidence, metric: str) -> None:
         self._evidence = evidence
         self._metric = metric
-        self._latest = evidence.counts.get(metric, {})
+        self._latest = evidence.compared_counts(metric)
         self._has_series = metric in evidence.series
-        counts = counts_by_minute(evidence.series.get(metric, {}), evidence.active)
+        counts = counts_by_minute(evidence.series.get(metric, {}), evidence.compared)
         if metric == USER_METRIC:
             self._latest = {hsm_id: -slots for hsm_id, slots in self._latest.items()}
             counts = {hsm_id: {minute: -slots for minute, slots in values.items()} for hsm_id, values in counts.items()}
@@ -71,14 +71,14 @@ class CountHistory:
         """
         newest_gaps = self._gaps_in_newest_counts
         if self._latest and gaps == newest_gaps:
-            return describe_counts(self._evidence.counts[self._metric])
+            return describe_counts(self._evidence.compared_counts(self._metric))
         direction = "behind"
         if self._metric == USER_METRIC:  # an HSM that lacks users has more free slots
             verb = "has"
             direction = "more"
         says = "; ".join(f"{hsm_id} {verb} about {size:,} {direction}" for hsm_id, size in sorted(gaps.items()))
         if any(gap - gaps.get(hsm_id, 0) >= self.trend.smallest for hsm_id, gap in newest_gaps.items()):
-            says += f" (newest counts: {describe_counts(self._evidence.counts[self._metric])})"
+            says += f" (newest counts: {describe_counts(self._evidence.compared_counts(self._metric))})"
         return says
 
     @property
@@ -112,7 +112,7 @@ class CountHistory:
         smaller than it is now.
         """
         last_gaps = self.last_minute()
-        if last_gaps is None or last_gaps.counts.keys() != {*self._evidence.active}:
+        if last_gaps is None or last_gaps.counts.keys() != {*self._evidence.compared}:
             return None
         if self.is_quiet:
             return last_gaps

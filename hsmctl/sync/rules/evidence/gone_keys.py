@@ -3,23 +3,26 @@
 A key that its owner's next complete listing lacks is *gone*. Usually somebody has deleted it, and the audit logs soon
 show that. It is *lost* only if they would have shown its deletion, and do not.
 
-The logs' real format is unconfirmed, and a deletion in another format must raise no alarm. So an entry that may be one
-prevents "lost", until the cluster's own deletions have shown that hsmctl recognizes them.
+An entry that deletes the key's own handle, or its owner, always explains it. But it is unconfirmed that the logs name a
+key by its reference. So until the cluster's own deletions have shown that, `deletion_count.py` counts the others.
 """
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
-from hsmctl.cluster.rules.audit_log import OPCODES, SUCCESS, TOMBSTONE, AuditEntry, find_missing_entries
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.text_format import pluralize
+from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, find_missing_entries
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
 from hsmctl.state.rules.note_values import Absence, KeyCheck, OwnedKeys, OwnerListing
 from hsmctl.state.rules.notes import OWNED_KEYS, Unreadable
-from hsmctl.state.rules.observation import Memory, Observation, SeenKey, Subject, Topic, keys_of
+from hsmctl.state.rules.observation import Memory, SeenKey, Subject, Topic, keys_of
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceKind, SyncFinding, SyncSeverity
+from hsmctl.sync.rules.evidence.deletion_count import count_deletions, deletes_key
 from hsmctl.sync.rules.evidence.key_events import handle_of
 from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.evidence.sightings import LOG_DELAY, seen_key
@@ -30,9 +33,8 @@ _KEPT_UNSEARCHED = timedelta(days=7)
 """How long a gone key is kept while the logs cannot be read, or its owner does not list again."""
 _MOST_ABSENCES = 500
 """Keeps the stored note small on a busy cluster whose logs cannot be read."""
-_DELETING_WORDS = ("TOMBSTONE", "DESTROY", "DELETE", "ERASE", "REMOVE")
-_DELETE_QUORUM_TOKEN = "CN_DELETE_TOKEN"  # noqa: S105 - an opcode
-_SESSION_FIELD = "Session Handle"
+_FEWEST_MATCHES = 3
+_MOST_KNOWN_HANDLES = 500
 UNREADABLE_LISTING = SyncFinding(
     EvidenceKind.KEY,
     "earlier listing",
@@ -42,6 +44,21 @@ UNREADABLE_LISTING = SyncFinding(
     headline="Could not check for lost keys, because the stored listing is unreadable",
     effect="A key that all HSMs have lost since the last check is not reported. The next check uses this listing.",
 )
+
+
+def unfollowed_keys(names: Sequence[str], error: HsmctlError) -> SyncFinding:
+    """Return the finding about gone keys if the check cannot be stored. No later one could then call them lost."""
+    says = f"may be lost, and hsmctl cannot store that for the next check: {error}"
+    headline = f"{pluralize(len(names), 'key')} {says}"
+    return replace(UNREADABLE_LISTING, name="gone keys", says=says, headline=headline, effect="", repair=error.hint)
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """Gone keys of which some or all are lost."""
+
+    absences: Sequence[Absence]
+    count: int
 
 
 class PresentKeys:
@@ -85,6 +102,21 @@ def count_keys(absences: Iterable[Absence]) -> int:
     return sum(len(absence.keys) for absence in absences)
 
 
+def gone_handles(absences: Iterable[Absence]) -> set[int]:
+    """Return the numbers by which the logs should name the gone keys."""
+    return {handle_of(key.reference) for absence in absences for key in absence.keys}
+
+
+def has_proved_handles(owned: OwnedKeys) -> bool:
+    """Return whether this cluster's logs are known to name keys by their references."""
+    return owned.recognized >= _FEWEST_MATCHES and owned.recognized > owned.unexplained
+
+
+def _with_known_handles(owned: OwnedKeys, handles: Collection[int]) -> OwnedKeys:
+    known = tuple(dict.fromkeys((*owned.known_handles, *sorted(handles))))
+    return replace(owned, known_handles=() if has_proved_handles(owned) else known[-_MOST_KNOWN_HANDLES:])
+
+
 def stored_keys(memory: Memory, hsm_type: str) -> OwnedKeys | Unreadable:
     """Return what the last listing has passed on; nothing after a migration, which may change references and logs."""
     stored = OWNED_KEYS.newest(memory.observations)
@@ -94,8 +126,9 @@ def stored_keys(memory: Memory, hsm_type: str) -> OwnedKeys | Unreadable:
 
 
 def listed_labels(memory: Memory, evidence: ClusterEvidence) -> dict[int, str]:
-    """Return by handle the names of the keys in the last listings of the owners who have listed again, or are gone."""
-    owned = stored_keys(memory, evidence.hsm_type)
+    """Return by handle the keys that all HSMs last listed, of the owners who have listed again or are gone."""
+    of_all_hsms = tuple(observation for observation in memory.observations if not observation.scope.silent)
+    owned = stored_keys(replace(memory, observations=of_all_hsms), evidence.hsm_type)
     if evidence.keys is None or isinstance(owned, Unreadable):
         return {}
     listings = {owner: listing for owner, listing in owned.listings.items() if owner not in evidence.unlisted_owners}
@@ -103,9 +136,8 @@ def listed_labels(memory: Memory, evidence: ClusterEvidence) -> dict[int, str]:
     return {handle_of(key.reference): key.label or key.reference for key in keys}
 
 
-def covered_owners(owned: OwnedKeys, evidence: ClusterEvidence, observation: Observation) -> set[str]:
+def covered_owners(owned: OwnedKeys, evidence: ClusterEvidence, subjects: Collection[Subject]) -> set[str]:
     """Return the owners of whom a check has seen all keys: they have listed them, or no HSM has that user any more."""
-    subjects = observation.scope.subjects
     owners = {user.lower() for user in evidence.as_users if keys_of(user) in subjects}
     if Subject(Topic.USERS) in subjects:
         known_owners = {*owned.listings, *(absence.owner for absence in owned.absences)}
@@ -119,9 +151,12 @@ def after_listing(owned: OwnedKeys, keys: Sequence[ReportedKey], owners: Collect
     A key about which the HSMs disagree is left out, because it has a problem of its own.
     """
     lines_by_owner = defaultdict(list)
+    uneven_handles = []
     for key in keys:
         if key.token and key.coverage == FULL and not key.differing:
             lines_by_owner[key.owner.lower()].append(_line_of(_followed_key(key)))
+        elif key.token:
+            uneven_handles.append(handle_of(key.reference))
     listings = dict(owned.listings)
     absences = list(owned.absences)
     for owner in sorted(owners):
@@ -132,7 +167,7 @@ def after_listing(owned: OwnedKeys, keys: Sequence[ReportedKey], owners: Collect
             absences.append(Absence(owner=owner, keys=gone, listed=earlier.check, missed=check))
         if lines:
             listings[owner] = OwnerListing(check=check, lines="\n".join(lines))
-    owned = replace(owned, listings=listings, absences=tuple(absences))
+    owned = _with_known_handles(replace(owned, listings=listings, absences=tuple(absences)), uneven_handles)
     if not absences:
         return owned
     present = PresentKeys(keys)
@@ -143,7 +178,7 @@ def after_deletions(owned: OwnedKeys, entries: Iterable[AuditEntry]) -> OwnedKey
     """Forget the gone keys whose deletion, or that of their owner, is among these entries."""
     times: dict[int | str, list[datetime]] = defaultdict(list)
     for entry in entries:
-        if entry.code == SUCCESS and entry.opcode == TOMBSTONE:
+        if deletes_key(entry):
             for handle in entry.handles:
                 times[handle].append(entry.at)
         elif entry.code == SUCCESS and entry.opcode == DELETE_USER:
@@ -154,6 +189,7 @@ def after_deletions(owned: OwnedKeys, entries: Iterable[AuditEntry]) -> OwnedKey
 
     rest = owned.without(lambda absence, key: was_deleted(handle_of(key.reference), absence))
     rest = replace(rest, recognized=owned.recognized + count_keys(owned.absences) - count_keys(rest.absences))
+    rest = _with_known_handles(rest, gone_handles(owned.absences) - gone_handles(rest.absences))
     return rest.without(lambda absence, _: was_deleted(absence.owner, absence))
 
 
@@ -163,66 +199,54 @@ def overdue_absences(owned: OwnedKeys, owners: Collection[str], check: KeyCheck)
     return [absence for absence in confirmed if check.began - absence.missed.began >= LOG_DELAY]
 
 
-def find_losses(owned: OwnedKeys, overdue: Sequence[Absence], logs: Mapping[str, HsmLog]) -> list[Absence]:
-    """Return the overdue absences whose deletions the logs of all present and former HSMs would have shown."""
-    are_recognized = owned.recognized >= owned.unexplained + count_keys(overdue)
-    return [
-        absence
-        for absence in overdue
-        if _are_whole(logs, absence) and (are_recognized or not _may_have_deletion(logs.values(), absence))
-    ]
+def judge_absences(
+    owned: OwnedKeys, overdue: Sequence[Absence], logs: Mapping[str, HsmLog], failed_ids: Collection[str]
+) -> tuple[OwnedKeys, list[Loss]]:
+    """Decide the overdue absences whose deletions the logs would have shown. Return what is left, and the losses."""
+    by_check: dict[KeyCheck, list[Absence]] = defaultdict(list)
+    for absence in overdue:
+        if _are_whole(logs, absence, failed_ids):
+            by_check[absence.missed].append(absence)
+    is_proved = has_proved_handles(owned)
+    losses = []
+    for absences in by_check.values():
+        deleted_count = 0 if is_proved else count_deletions(logs.values(), absences, owned)
+        if deleted_count is None:
+            continue
+        gone_count = count_keys(absences)
+        if gone_count > deleted_count:
+            losses.append(Loss(absences, gone_count - deleted_count))
+        left = tuple(absence for absence in owned.absences if absence not in absences)
+        owned = replace(owned, absences=left, unexplained=owned.unexplained + min(gone_count, deleted_count))
+    return owned, losses
 
 
-def _are_whole(logs: Mapping[str, HsmLog], absence: Absence) -> bool:
+def _are_whole(logs: Mapping[str, HsmLog], absence: Absence, failed_ids: Collection[str]) -> bool:
     """Return whether the logs have no gap from the login of one check to that of the next.
 
-    Every HSM logs a login. So a log that begins after the first check has expired, and one that ends before the second
-    is late. No clock is allowed to be wrong here, because the deletion can be within seconds of either.
+    Every HSM that works logs a login. So a log that begins after the first check has expired, and one that ends before
+    the second is late. No clock is allowed to be wrong here, because the deletion can be within seconds of either.
     """
     for log in logs.values():
         gaps = find_missing_entries(log.entries)
         if log.doubt or any(gap.after <= absence.until and gap.before >= absence.since for gap in gaps):
             return False
-    first_logs = (logs[hsm_id] for hsm_id in absence.listed.hsms)
+    first_logs = (logs[hsm_id] for hsm_id in absence.listed.hsms if hsm_id not in failed_ids)
     if not all(log.entries and log.entries[0].at <= absence.listed.ended for log in first_logs):
         return False
-    return all(logs[hsm_id].reaches(absence.missed.began) for hsm_id in absence.missed.hsms)
+    last_logs = [logs[hsm_id] for hsm_id in absence.missed.hsms if hsm_id not in failed_ids]
+    return bool(last_logs) and all(log.reaches(absence.missed.began) for log in last_logs)
 
 
-def _may_have_deletion(logs: Iterable[HsmLog], absence: Absence) -> bool:
-    """Return whether an entry of that time may be a deletion. Of a frequent opcode, not all entries were fetched."""
-    return any(
-        _may_be_deletion(entry)
-        for log in logs
-        for entry in log.entries
-        if absence.since <= entry.at <= absence.until or entry.opcode in log.left_out
-    )
-
-
-def _may_be_deletion(entry: AuditEntry) -> bool:
-    """Return whether its opcode sounds like one, or is unknown and seems to be about a key."""
-    if any(word in entry.opcode.upper() for word in _DELETING_WORDS):
-        return entry.opcode != _DELETE_QUORUM_TOKEN
-    has_handle = any("handle" in name.lower() for name in entry.field_names if name != _SESSION_FIELD)
-    return entry.opcode not in OPCODES and (has_handle or bool(entry.handles))
-
-
-def after_search(
-    owned: OwnedKeys, searched: Collection[Absence], losses: Collection[Absence], check: KeyCheck
-) -> OwnedKeys:
-    """Return what the next check has to follow: neither the losses, nor what was sought for long enough.
+def without_expired(owned: OwnedKeys, searched: Collection[Absence], check: KeyCheck) -> OwnedKeys:
+    """Return what the next check has to follow: not what was sought for long enough.
 
     Args:
         searched: The overdue absences for which this check could read all logs.
     """
-    kept = []
-    unexplained = owned.unexplained
-    for absence in owned.absences:
-        age = check.began - absence.missed.began
-        if absence in losses:
-            continue
-        if absence in searched and age >= _SEARCHED_FOR:
-            unexplained += len(absence.keys)
-        elif age < _KEPT_UNSEARCHED:
-            kept.append(absence)
-    return replace(owned, absences=tuple(kept[-_MOST_ABSENCES:]), unexplained=unexplained)
+    kept = [
+        absence
+        for absence in owned.absences
+        if check.began - absence.missed.began < (_SEARCHED_FOR if absence in searched else _KEPT_UNSEARCHED)
+    ]
+    return replace(owned, absences=tuple(kept[-_MOST_ABSENCES:]))

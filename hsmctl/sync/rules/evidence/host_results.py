@@ -36,7 +36,7 @@ def host_results(evidence: ClusterEvidence) -> Iterator[HostResults]:
     host = evidence.host
     if evidence.configured is not None:
         addresses = cli_address_results(host, evidence.hsms, evidence.configured)
-        if evidence.reaches_all or not addresses.failed:  # a host that misses HSMs has a finding already
+        if evidence.reaches_working or not addresses.failed:  # a host that misses HSMs has a finding already
             yield addresses
     if evidence.connected and not evidence.was_cut_short:
         yield _passed_by_connection(evidence)
@@ -46,11 +46,12 @@ def _passed_by_connection(evidence: ClusterEvidence) -> HostResults:
     host = evidence.host
     passed = proved_by_connection(host)
     reached_addresses: Sequence[str] = ()
-    if evidence.reaches_healthy or _has_only_working_hsms(evidence):
+    if evidence.reaches_healthy or _knows_working_hsms(evidence):
         passed.add(connection_test(host))
-    if evidence.reaches_all:
+    if evidence.reaches_working:
         passed.add(every_hsm_test(host))
-        reached_addresses = expected_addresses(evidence.hsms, evidence.configured or ())
+        reached_hsms = [hsm for hsm in evidence.hsms if hsm.hsm_id not in evidence.silent]
+        reached_addresses = expected_addresses(reached_hsms, evidence.configured or ())
     present_ids = [hsm.hsm_id for hsm in evidence.hsms] if evidence.reaches_healthy else []
     return HostResults(host=host, passed=passed, reached_addresses=reached_addresses, present_hsms=present_ids)
 
@@ -76,10 +77,10 @@ def retry_results(evidence: ClusterEvidence, why: str, open_findings: Sequence[S
     host = evidence.host
     results = _passed_by_connection(evidence) if evidence.connected else HostResults(host=host)
     had_failed = any(finding.is_about_connection and finding.name == host for finding in open_findings)
-    if evidence.reaches_healthy or not (had_failed and _has_only_working_hsms(evidence)):
+    if evidence.reaches_healthy or not (had_failed and _knows_working_hsms(evidence)):
         return results
     test = every_hsm_test(host) if evidence.connected else connection_test(host)
-    says = why or f"{host} is connected to {evidence.connected} of {len(evidence.active)} HSMs"
+    says = why or f"{host} is connected to {evidence.connected} of {len(evidence.compared)} HSMs"
     failure = _failure(test, f"client {says}", evidence, open_findings)
     return replace(results, failed=[failure])
 
@@ -101,7 +102,7 @@ def failed_hosts(
     wrong_ca_hosts = [] if evidence.host else [other for other in evidence.skipped_hosts if other.has_wrong_ca]
     for other in wrong_ca_hosts:  # if one has answered, the choice of the host has stored them
         sentences[HostTest(other.name, CLI, ClientAspect.CA)] = f"client {other.says}"
-    if _has_only_working_hsms(evidence):
+    if _knows_working_hsms(evidence):
         for other in evidence.skipped_hosts:
             if other.is_cut_off and not (other.has_wrong_ca or evidence.host):
                 sentences[connection_test(other.name)] = f"client {other.says}"
@@ -122,8 +123,10 @@ def _failure(
     causes = {finding.problem_id: finding.cause for finding in open_findings if finding.needs_sighting}
     failure = test.failure(says, causes.get(test.problem_id, FAILED_CHECK))
     connected = evidence.connected if test.aspect is FurtherAspect.EVERY_HSM else 0
-    return with_attempt(failure, evidence.active, connected or 0) if failure.is_about_connection else failure
+    return with_attempt(failure, evidence.compared, connected or 0) if failure.is_about_connection else failure
 
 
-def _has_only_working_hsms(evidence: ClusterEvidence) -> bool:
-    return bool(evidence.active) and not (evidence.unhealthy or evidence.degraded or evidence.moving)
+def _knows_working_hsms(evidence: ClusterEvidence) -> bool:
+    """Return whether a host should be connected to exactly the `compared` HSMs."""
+    are_failed_silent = {*evidence.unhealthy, *evidence.degraded} <= {*evidence.silent}
+    return bool(evidence.compared) and are_failed_silent and not evidence.moving

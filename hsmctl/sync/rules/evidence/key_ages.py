@@ -17,7 +17,7 @@ from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
 from hsmctl.state.rules.note_values import MissingTimes, StoredKeyDigests
-from hsmctl.state.rules.notes import KEY_DIGESTS, MISSING_TIMES, Note, Unreadable
+from hsmctl.state.rules.notes import KEY_DIGESTS, MISSING_TIMES, WORKING_KEY_DIGESTS, Note, Unreadable
 from hsmctl.state.rules.observation import Memory, Observation, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, KeyPast
@@ -46,7 +46,7 @@ def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests 
 
     An incomplete listing must not be stored: the next check would take the keys that it missed for new ones. It may be
     incomplete if the query of the client host failed (`EvidenceLevel.HOST`), if cloudhsm-cli announced more keys
-    (`total`) than it returned, or if the host was `connected` to fewer HSMs than are ACTIVE or DEGRADED.
+    (`total`) than it returned, or if the host may have missed an HSM that works.
 
     A key is stored as `complete` if it is on every HSM (its `coverage` is FULL), or was so earlier. Any other token key
     is stored with the time after which it was made, so that later checks still know that time.
@@ -58,7 +58,7 @@ def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests 
         return None
     if (evidence.total or 0) > len(evidence.keys):
         return None
-    if (evidence.connected or 0) < len(evidence.active) + len(evidence.degraded):
+    if (evidence.connected or 0) < len({*evidence.active, *evidence.degraded} - {*evidence.silent}):
         return None
     complete_keys = set()
     other_keys = {}
@@ -72,10 +72,10 @@ def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests 
     return StoredKeyDigests(
         at=began,
         users=frozenset(evidence.as_users),
-        hsms=frozenset(evidence.active),
+        hsms=frozenset(evidence.compared),
         complete=frozenset(complete_keys),
         others=other_keys,
-        members=frozenset(evidence.member_ids),
+        members=frozenset(evidence.answering_ids),
         handles=frozenset(handle_of(key.reference) for key in same_keys),
         user_names=frozenset(user.name for user in evidence.users or () if not user.troubles),
     )
@@ -94,7 +94,8 @@ def with_listing(observation: Observation, evidence: ClusterEvidence, began: dat
         times = (*times, now)[-_MAX_LISTING_TIMES:]
     observation = MISSING_TIMES.added_to(observation, MissingTimes(keys=_missing_digest(evidence), times=times))
     listing = key_digests(evidence, began)
-    return KEY_DIGESTS.added_to(observation, listing) if listing else observation
+    note = WORKING_KEY_DIGESTS if evidence.silent else KEY_DIGESTS
+    return note.added_to(observation, listing) if listing else observation
 
 
 def earlier_listing_times(evidence: ClusterEvidence, memory: Memory) -> tuple[datetime, ...]:
@@ -123,7 +124,7 @@ def key_ages(
     Args:
         logs: The entries of each HSM's audit log, by HSM id.
     """
-    previous_listing = last_key_digests(evidence, memory)
+    previous_listing = newest_key_digests(evidence, memory)
     ages = {key.reference: _age_from_previous_listing(key, evidence, previous_listing) for key in evidence.missing_keys}
     made_after = {reference: age.made_after for reference, age in ages.items() if age.made_after}
     log_by_reference = logged_keys(evidence.missing_keys, logs, made_after)
@@ -146,8 +147,18 @@ def key_ages(
 
 
 def last_key_digests(evidence: ClusterEvidence, memory: Memory) -> StoredKeyDigests | None:
-    """Return the keys that the previous check listed, if that is known."""
+    """Return the keys of the last check that reached all HSMs, if that is known."""
     return _last_note(memory, KEY_DIGESTS, evidence)
+
+
+def newest_key_digests(evidence: ClusterEvidence, memory: Memory) -> StoredKeyDigests | None:
+    """Return the keys of the previous check, also if it has reached only the working HSMs."""
+    of_all = last_key_digests(evidence, memory)
+    of_working = _last_note(memory, WORKING_KEY_DIGESTS, evidence)
+    if of_all and of_working:
+        is_better = of_working.at > of_all.at and of_working.users >= of_all.users.intersection(evidence.as_users)
+        return of_working if is_better else of_all
+    return of_all or of_working
 
 
 def _has_lasted(finding: StoredFinding, now: datetime | None) -> bool:
@@ -193,7 +204,7 @@ def _age_from_previous_listing(
         return KeyPast()
     digest = _digest(key)
     if digest in previous_listing.complete:
-        return KeyPast(was_everywhere=previous_listing.hsms >= {*evidence.active})
+        return KeyPast(was_everywhere=previous_listing.hsms >= {*evidence.compared})
     if digest in previous_listing.others:
         return KeyPast(made_after=previous_listing.others[digest])
     user = evidence.listed_by.get(key.reference, evidence.as_user)

@@ -245,7 +245,7 @@ def _where_missing(location: KeyLocation) -> str:
 def _conclusion_clue(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
     """Return the last piece of evidence: which HSM lacks the key, or why that is not certain.
 
-    Counts can be matched with a listing only if both cover the same HSMs (`sees_every_hsm`), and if the keys of all
+    Counts can be matched with a listing only if both cover the same HSMs (`counts_fit_listing`), and if the keys of all
     crypto users were listed (`sees_every_key`). The first of these that is not so is given as the reason.
     """
     source = ClueSource.INFERRED
@@ -257,7 +257,7 @@ def _conclusion_clue(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
             f"The gap in the key counts has been steady for 15 minutes and has no other explanation.{candidates_note}"
         )
         return Clue(f"The key is missing on {some_hsms(location.hsms)}", says, source)
-    if not evidence.sees_every_hsm:
+    if not evidence.counts_fit_listing:
         why = "An HSM is joining, leaving, degraded or not connected."
     elif not evidence.sees_every_key:
         why = "Keys of other crypto users were not listed and can change the counts."

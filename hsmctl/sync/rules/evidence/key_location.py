@@ -180,7 +180,7 @@ class KeyLocator:
         # Once a check has seen the key on every HSM, the way it came there says nothing about who has lost it.
         was_everywhere = evidence.ages.get(key.reference, KeyPast()).was_everywhere
         failed = frozenset() if was_everywhere else logged.failed
-        if not evidence.sees_every_hsm:
+        if not evidence.counts_fit_listing:
             return deleted, behind | failed, False
         named_by_counts = self._lacking_every_key(counts) if counts else set()
         counts_are_certain = evidence.sees_every_key and self._is_steady()
@@ -217,7 +217,7 @@ class KeyLocator:
         nothing. Neither does the lack of an entry in a log that has omissions, or that began (with sequence number 0)
         more than 15 minutes after the key was made.
         """
-        without_entry = {*self._evidence.active} - logged.holders
+        without_entry = {*self._evidence.compared} - logged.holders
         if not logged.holders or len(without_entry) != 1:
             return set()
         (hsm_id,) = without_entry

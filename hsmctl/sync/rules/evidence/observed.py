@@ -41,6 +41,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.failed_holders import beside_silent_hsms
 from hsmctl.sync.rules.evidence.host_results import failed_hosts
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.evidence.levels import EvidenceLevel
@@ -60,14 +61,18 @@ def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now:
     evidence = report.evidence
     subjects = subjects_seen(report)
     findings = list(with_problem_ids(_findings_to_store(report), problems))
+    sightings = _sightings(report, problems, subjects)
+    silent_ids = evidence.silent if evidence.reaches_working and not evidence.reaches_all else ()
+    if silent_ids:
+        sightings = beside_silent_hsms(sightings, problems, subjects, evidence)
     key_count = None
     if evidence.keys is not None:
         key_count = count_keys(key.object_class for key in evidence.keys if key.token)
     return Observation(
         at=now,
-        scope=Scope(subjects=frozenset(subjects), hsms=evidence.member_ids),
+        scope=Scope(subjects=frozenset(() if silent_ids else subjects), hsms=evidence.member_ids, silent=silent_ids),
         findings=tuple(findings),
-        sightings=_sightings(report, problems, subjects),
+        sightings=sightings,
         key_count=key_count,
     )
 
@@ -147,9 +152,9 @@ def count_keys(object_classes: Iterable[str]) -> ListedKeyCount:
 
 
 def subjects_seen(report: CoverageReport) -> set[Subject]:
-    """Return the subjects that a check saw completely, on every HSM.
+    """Return the subjects that a check saw completely, on every HSM that works.
 
-    There are none unless the client host was connected to all HSMs. The list of users covers USERS. The list of trust
+    There are none unless the client host was connected to all those. The list of users covers USERS. The list of trust
     anchors covers POLICIES, which are the anchors and the quorum values. The answer whether mutual TLS is required
     covers ENFORCEMENT.
 
@@ -162,7 +167,7 @@ def subjects_seen(report: CoverageReport) -> set[Subject]:
     """
     evidence = report.evidence
     subjects: set[Subject] = set()
-    if not evidence.reaches_all:
+    if not evidence.reaches_working:
         return subjects
     if evidence.users is not None:
         subjects.add(Subject(Topic.USERS))
@@ -277,7 +282,7 @@ def _findings_to_store(report: CoverageReport) -> Iterator[StoredFinding]:
 
 
 def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects: set[Subject]) -> dict[str, Sighting]:
-    """Return what the check saw of each open problem, by problem id; nothing unless it reached every HSM.
+    """Return what the check saw of each open problem, by problem id; nothing unless it reached the working HSMs.
 
     A problem's key is IN_ORDER if every HSM lists it and no finding names it. It is ABSENT if it is not listed,
     although `subjects` says that its user's keys were listed completely. A key that was stored without its user could
@@ -288,7 +293,7 @@ def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects
     If the users were listed, what `_user_sightings` says overrides the other sightings, except those that are in order.
     """
     evidence = report.evidence
-    if not problems or not evidence.reaches_all:
+    if not problems or not evidence.reaches_working:
         return {}
     references_with_findings = {reference for finding in report.findings for reference in finding.references}
     is_whole = (evidence.total or 0) <= len(evidence.keys or ())  # else its HSMs were not counted afterwards

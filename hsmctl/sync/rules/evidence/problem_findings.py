@@ -14,10 +14,10 @@ from datetime import UTC, datetime
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, HsmState
 from hsmctl.base.command import Blank, Command
-from hsmctl.base.text_format import list_names, printable, short_label
+from hsmctl.base.text_format import list_names, pluralize, printable, short_label
 from hsmctl.host.rules.user import UserDefect
 from hsmctl.state.rules.dismissal_names import advised_name
-from hsmctl.state.rules.lost_keys import ExpectedBy, lost_key_of, source_of
+from hsmctl.state.rules.lost_keys import ExpectedBy, LostShare, lost_key_of, share_of, source_of
 from hsmctl.state.rules.observation import CLOCKS_APART, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -82,16 +82,28 @@ def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Ba
 
 
 def listed_losses(problems: Sequence[OpenProblem], cluster_id: str, backups: Sequence[Backup]) -> Iterator[SyncFinding]:
-    """Yield a finding for each owner whose keys a check has listed, and that are gone without a logged deletion."""
-    losses_by_owner: dict[str, list[OpenProblem]] = {}
+    """Yield a finding for each owner's lost keys, and for each group of gone keys of which only some are lost."""
+    groups: dict[LostShare | str, list[OpenProblem]] = {}
     for problem in sorted(problems, key=lambda problem: (problem.found_in.at, problem.finding.name)):
         if problem.finding.cause == ExpectedBy.LISTING:
-            losses_by_owner.setdefault(source_of(problem.finding), []).append(problem)
-    for owner, losses in losses_by_owner.items():
+            groups.setdefault(share_of(problem.finding) or source_of(problem.finding), []).append(problem)
+    for share, losses in groups.items():
         first = losses[0]
+        owner = source_of(first.finding)
         name, *other_names = dict.fromkeys(loss.finding.name for loss in losses)
-        says = "is lost: no HSM has it, and none logged its deletion"
-        if other_names:
+        subject = f"Key {short_label(name)} of {printable(owner)} "
+        says = (
+            f"is lost: no {'working ' if first.found_in.scope.silent else ''}HSM has it, and none logged its deletion"
+        )
+        if isinstance(share, LostShare):
+            subject = ""
+            labels = list_names([short_label(label) for label in (name, *other_names)])
+            lost_count = min(share.lost, len(losses))
+            says = (
+                f"{lost_count:,} of these {pluralize(len(losses), 'key')} {'is' if lost_count == 1 else 'are'} lost: "
+            )
+            says += f"{labels}. The audit logs have too few deletions, and do not tell which"
+        elif other_names:
             says += f" (also {list_names([short_label(other) for other in other_names])})"
         if backup_ids := _backups_between(backups, None, first.found_in.at - LOG_DELAY - CLOCKS_APART):
             says += f" (backups that may have it: {list_names(backup_ids)})"
@@ -101,7 +113,7 @@ def listed_losses(problems: Sequence[OpenProblem], cluster_id: str, backups: Seq
             says,
             SyncSeverity.DRIFT,
             EvidenceLevel.LOGIN,
-            headline=f"Key {short_label(name)} of {printable(owner)} {says}",
+            headline=subject + says,
             cause=GONE,
             since=first.found_in.at,
             effect=_EFFECT_OF_LOSS,

@@ -16,12 +16,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 
-from hsmctl.cluster.rules.audit_log import CREATES, INSERT, SUCCESS, TOMBSTONE, AuditEntry, find_missing_entries
+from hsmctl.cluster.rules.audit_log import CREATES, INSERT, SUCCESS, AuditEntry, find_missing_entries
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.state.rules.observation import CLOCKS_APART, Observation, SeenKey, Sighting, StoredFinding, Subject, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
+from hsmctl.sync.rules.evidence.deletion_count import deletes_key
 from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, handle_of
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED
 from hsmctl.token.rules.key import ObjectClass, text
@@ -29,7 +30,7 @@ from hsmctl.token.rules.key import ObjectClass, text
 LOG_DELAY = timedelta(minutes=15)
 """After this time a deletion is expected in the audit logs."""
 _CREATES = {*CREATES, "CN_CREATE_USER", "CN_CREATE_CO"}
-_DELETES = {TOMBSTONE, "CN_DELETE_USER"}
+_DELETE_USER = "CN_DELETE_USER"
 
 
 def seen_key(key: ReportedKey) -> SeenKey:
@@ -216,9 +217,8 @@ def _has_deletion(problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]]
     1. The handle was given to a new key after the last report. Copies from then on are of the new key, and are ignored
     so that they do not undo the deletion. `CLOCK_DIFFERENCE`, one minute, allows for the HSM's clock.
 
-    2. The problem is `HALF_DELETED`: some HSMs (`finding.hsms`) logged the key's deletion and others kept it. Those
-    deletions are the problem, not its end. Such an HSM counts only if it got the key back and deleted it once more.
-    But if every HSM is among them, the listing had only met a deletion on its way.
+    2. The problem is `HALF_DELETED`: some HSMs logged the key's deletion and others kept it, as one does that was away.
+    That deletion explains the key's end too.
 
     3. The problem is about a user. Deleting and creating a user again is how it is repaired, so a later creation is of
     the same user. The replay therefore runs to the user's last entry, and only the final state counts.
@@ -226,39 +226,27 @@ def _has_deletion(problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]]
     finding = problem.finding
     last_seen = problem.found_in.at
     handle = handle_of(finding.key.reference) if finding.key else 0
-    is_half_deleted = finding.cause == HALF_DELETED and {*finding.hsms} != {*problem.found_in.scope.hsms}
+    if finding.cause == HALF_DELETED:
+        return True
     reuse_times = [
         entry.at
         for log in logs.values()
         for entry in log
         if entry.opcode in CREATES and handle in entry.handles and entry.at > last_seen + CLOCK_DIFFERENCE
     ]
-    for hsm_id, log in logs.items():
+    for log in logs.values():
         entries = [entry for entry in log if entry.code == SUCCESS and entry.at >= last_seen - CLOCKS_APART]
         key_entries = [entry for entry in entries if handle and handle in entry.handles]
         owner_entries = [entry for entry in entries if not entry.handles and entry.user.lower() == finding.owner]
         if reuse_times:  # copies from then on are those of another key
             reused_at = min(reuse_times) - CLOCK_DIFFERENCE
             key_entries = [entry for entry in key_entries if entry.opcode != INSERT or entry.at < reused_at]
-        if is_half_deleted and hsm_id in finding.hsms:
-            key_entries = _entries_since_copied_back(key_entries, last_seen)
-            owner_entries = []
         owner_seen = last_seen
         if finding.key is None and owner_entries:
             owner_seen = owner_entries[-1].at  # a user is repaired by creating it again
         if _ends_deleted(key_entries, last_seen) or _ends_deleted(owner_entries, owner_seen):
             return True
     return False
-
-
-def _entries_since_copied_back(entries: Sequence[AuditEntry], last_seen: datetime) -> list[AuditEntry]:
-    """Return the entries since a half deleted key was copied back to this HSM; none if it never was."""
-    was_deleted = False
-    for index, entry in enumerate(entries):
-        if entry.opcode == INSERT and (was_deleted or entry.at > last_seen):
-            return list(entries[index:])
-        was_deleted = entry.opcode == TOMBSTONE or was_deleted
-    return []
 
 
 def _ends_deleted(entries: Sequence[AuditEntry], last_seen: datetime) -> bool:
@@ -273,6 +261,6 @@ def _ends_deleted(entries: Sequence[AuditEntry], last_seen: datetime) -> bool:
             break
         if entry.opcode in _CREATES or entry.opcode == INSERT:
             is_deleted = False
-        elif entry.opcode in _DELETES:
+        elif entry.opcode == _DELETE_USER or deletes_key(entry):
             is_deleted = True
     return is_deleted

@@ -11,6 +11,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED
+from hsmctl.cluster.rules.silent_hsms import describe_shortfall
 from hsmctl.host.rules.user import FULL, HsmUser, UserDefect
 from hsmctl.state.rules.observation import RECENT, Observation, SeenKey, StoredFinding, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
@@ -246,4 +247,4 @@ def why_incomplete(report: CoverageReport, failed_count: int = 0) -> str:
 
 def connection_shortfall(evidence: ClusterEvidence) -> str:
     """Say that the client host does not reach every HSM."""
-    return f"{evidence.host} is connected to {evidence.connected} of {evidence.members} HSMs"
+    return describe_shortfall(evidence.host, evidence.connected or 0, evidence.members, evidence.failed_ids)
