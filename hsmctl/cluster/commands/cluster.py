@@ -14,7 +14,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.errors import NOT_ENABLED, RegionNotEnabled, UnknownCredentials
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.marks import Mark
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age
 from hsmctl.base.time_limit import current_limit
 from hsmctl.cli.parameters import ALL, Completed, split_names, timeout_option
@@ -93,18 +93,30 @@ def _mark(row: ClusterRow) -> Mark:
     return state.mark
 
 
+def _warning_glyph(row: ClusterRow) -> str:
+    """Return no tick, because AWS calls an HSM ACTIVE also when it has failed."""
+    mark = _mark(row)
+    return "" if mark.tone is Tone.GOOD else mark.glyph
+
+
+def _hsms_cell(row: ClusterRow) -> str:
+    """Return how many HSMs there are. That they work is not known here."""
+    if row.parked:
+        return "parked"
+    inactive_count = row.hsms_total - row.hsms_active
+    return f"{row.hsms_total} ({inactive_count} not ACTIVE)" if inactive_count else str(row.hsms_total)
+
+
 def _list_lines(rows: tuple[ClusterRow, ...], page: Page) -> list[str]:
     one_region = len({row.region for row in rows}) < 2
     columns: tuple[Column[ClusterRow], ...] = (
-        Column(title="", cell=lambda row: _mark(row).glyph),
+        Column(title="", cell=_warning_glyph),
         Column(title="CLUSTER", cell=lambda row: row.cluster_id, shrinks=True),
         Column(title="NAME", cell=lambda row: row.name or ""),
         Column(title="CONTEXT", cell=lambda row: row.context or ""),
         Column(title="REGION", cell=lambda row: row.region, wide=one_region),
         Column(title="STATE", cell=lambda row: row.state.upper()),
-        Column(
-            title="HSMS", cell=lambda row: "parked" if row.parked else f"{row.hsms_active}/{row.hsms_total}", right=True
-        ),
+        Column(title="HSMS", cell=_hsms_cell, right=True),
         Column(title="AZS", cell=lambda row: _zone_counts_text(row.zones)),
         Column(title="TYPE", cell=lambda row: row.hsm_type),
         Column(title="MODE", cell=lambda row: row.mode),

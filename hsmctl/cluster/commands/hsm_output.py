@@ -81,7 +81,8 @@ def _rows(clusters: Sequence[Cluster], health: Mapping[str, bool]) -> tuple[HsmR
 def _mark(row: HsmRow) -> Mark:
     if row.healthy is False:
         return Mark.BAD
-    return HsmState(row.state).mark
+    state = HsmState(row.state)
+    return Mark.UNPROVEN if state is HsmState.ACTIVE and row.healthy is None else state.mark
 
 
 def hsm_table(rows: Sequence[HsmRow], page: Page) -> list[str]:

@@ -14,7 +14,7 @@ from datetime import datetime
 
 from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.evidence import Ok, value_or
+from hsmctl.base.evidence import Failed, Ok, value_or
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.cli.suggestions import with_runnable_commands
 from hsmctl.state.rules.certificate_list import ListedCertificate
@@ -115,6 +115,12 @@ class ClusterStatusRow:
     """The first to expire first."""
     unread_certificates: Mapping[str, str] = field(default_factory=dict)
     """The kinds that were never read completely, each with the command that reads it."""
+    hsms_working: int | None = None
+    """The ACTIVE HSMs that are not known to have failed; null if their health could not be read."""
+    min_hsms: int | None = None
+    """The setting, if it is stated."""
+    running: tuple[str, ...] = ()
+    """A sentence about each operation that is running on it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -216,11 +222,10 @@ def _skipped_checks_note(statuses: Sequence[ClusterStatus], *, host: bool, every
             names = kinds_text(kind for kind in CertificateKind if kind in unread_certificate_kinds)
             sentences.append(f"Never read {names} (see -o wide)")
         return ". ".join(filter(None, sentences))
-    skipped = "the set-up of client hosts" if host else "client hosts"
+    skipped = ["each key", "the hosts' set-up"] if host else ["each key and user", "client hosts"]
     if unread_certificate_kinds:
-        skipped += " and some certificates"
-    only_counted = "keys" if host else "keys and users"
-    last_sentence = f"Skipped {skipped}, and only counted {only_counted} (add --all)"
+        skipped.append("some certificates")
+    last_sentence = f"Not checked: {', '.join(skipped)} (add --all)"
     return ". ".join(filter(None, (*_stopped_host_notes(statuses), _unchecked_paths_note(statuses), last_sentence)))
 
 
@@ -318,7 +323,6 @@ def _summary_sentence(
         StatusSeverity.CRITICAL: "critical problem",
         StatusSeverity.WARNING: "warning",
         StatusSeverity.UNKNOWN: "unknown result",
-        StatusSeverity.PENDING: "pending change",
     }
     sentences = []
     if unread:
@@ -336,7 +340,9 @@ def _summary_sentence(
 def _cluster_row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRow:
     cluster = status.cluster
     positions: dict[Hashable, int] = {finding.identity: position for position, finding in enumerate(status.findings)}
-    kinds = unread_kinds(status.facts) if status.facts else ()
+    facts = status.facts
+    kinds = unread_kinds(facts) if facts else ()
+    working = facts.situation.remaining_hsms(()) if facts else cluster.active_hsms
     return ClusterStatusRow(
         cluster_id=cluster.cluster_id,
         name=cluster.tags.get("Name"),
@@ -345,6 +351,9 @@ def _cluster_row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRo
         state=cluster.state,
         hsms_active=len(cluster.active_hsms),
         hsms_total=len(cluster.hsms),
+        hsms_working=None if facts and isinstance(facts.unhealthy, Failed) else len(working),
+        min_hsms=facts.size.min_hsms if facts else None,
+        running=facts.running if facts else (),
         zones={zone: sum(hsm in cluster.active_hsms for hsm in hsms) for zone, hsms in cluster.hsms_by_zone().items()},
         severity=status.severity,
         why=status.findings[0].says,

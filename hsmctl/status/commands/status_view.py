@@ -1,7 +1,7 @@
 """Formats the answer of `hsmctl status` as text for people, and as a result for Nagios and similar systems.
 
-The input is the `StatusShown` of `status_document.py`. A healthy answer is one line. Otherwise the default output has
-one paragraph for each cause, with its next step; `-o wide` adds passed checks, certificates and evidence.
+The input is the `StatusShown` of `status_document.py`. The default output has a row for each cluster, and a paragraph
+for each cause, with its next step; `-o wide` adds passed checks, certificates and evidence.
 
 Findings that have one cause are merged. For example, if CloudWatch is denied, HSM health and key counts are both
 unknown, but the operator reads one problem.
@@ -18,7 +18,7 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
-from hsmctl.base.text_format import age, and_more, list_names
+from hsmctl.base.text_format import age, and_more, list_names, pluralize, short_label
 from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, MonitoringResult, Page, View
@@ -40,6 +40,7 @@ _MAX_NAMED = 5
 _CURRENT = timedelta(minutes=5)
 """A finding whose data is newer than this is shown without its age."""
 _TOPIC_COLUMNS = (StatusTopic.KEYS, StatusTopic.USERS, StatusTopic.KMS, StatusTopic.REACH, StatusTopic.BACKUP)
+_RARE_COLUMNS = (StatusTopic.USERS, StatusTopic.KMS)
 _TITLES = {StatusTopic.REACH: "NETWORK"}
 _UNREAD_SUBJECTS = {"health": "HSM health", "control": "key counts", "reach": "network access"}
 """Words for people, by the `about` of a finding which says that something could not be read."""
@@ -74,12 +75,8 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
     if shown.severity == StatusSeverity.OK and not shown.clusters:
         sign = Mark.UNREADABLE
     listed = [row for row in _all_findings(shown) if page.wide or _is_noteworthy(row.finding)]
-    if shown.severity == StatusSeverity.OK and shown.clusters and not listed:
-        line = f"{sign.glyph} " + join_text(". ", (shown.says, shown.not_asked or ""))
-        yield line if isinstance(parts_of(line)[-1], Command) else line + "."  # a pasted command takes no period
-        return
     yield f"{sign.glyph} {shown.says}"
-    if len(shown.clusters) > 1 or (shown.clusters and page.wide):
+    if shown.clusters:
         yield ""
         yield from _cluster_table(shown.clusters, page)
     if page.wide and listed:
@@ -138,6 +135,8 @@ def _problem_texts(shown: StatusShown, page: Page) -> Iterator[ProblemText]:
     """
     names = ClusterNames({row.cluster_id: row.name or "" for row in shown.clusters}, is_complete=True)
     for cluster in shown.clusters:
+        for says in cluster.running:
+            yield ProblemText(mark=Mark.PENDING, places=(names.short(cluster.cluster_id),), says=says)
         for findings in _group_by_cause(cluster, wide=page.wide):
             yield replace(_problem_text(findings, page), places=(names.short(cluster.cluster_id),))
     for work in shown.unfinished:
@@ -163,6 +162,8 @@ def _group_by_cause(cluster: ClusterStatusRow, *, wide: bool) -> list[list[Statu
             cause = (Cause.NOT_VISIBLE, main_finding.brief)
         elif _lacks_metrics(main_finding):
             cause = (Cause.NO_METRIC, main_finding.severity)
+        elif main_finding.cause == Cause.COPYING and not wide:
+            cause = Cause.COPYING
         elif _is_missing_key(main_finding) and not wide:
             cause = (main_finding.severity, main_finding.hsms, main_finding.certainty)
         groups.setdefault(cause, []).append(finding)
@@ -182,6 +183,10 @@ def _is_missing_key(finding: StatusFindingRow) -> bool:
 def _problem_text(findings: Sequence[StatusFindingRow], page: Page) -> ProblemText:
     """Describe findings that have one cause as one problem; the first is the main finding."""
     first, *others = findings
+    if first.cause == Cause.COPYING and not page.wide:
+        labels = list_names([short_label(finding.about or "") for finding in findings])
+        says = f"{pluralize(len(findings), 'new key')} {'are' if others else 'is'} being copied: {labels}"
+        return ProblemText(mark=_finding_symbol(first), says=says)
     says = first.says + _times_note(first, page)
     notes = []
     if first.error:
@@ -239,15 +244,27 @@ def _split_advice(advice: str | None) -> Fix:
 
 
 def _cluster_table(rows: Sequence[ClusterStatusRow], page: Page) -> list[str]:
+    """Return the table of clusters. Without `-o wide`, a column that says nothing unusual of any is left out."""
+    names = ClusterNames({row.cluster_id: row.name or "" for row in rows}, is_complete=True)
+    troubled_topics = {finding.topic for row in rows for finding in row.findings if _is_noteworthy(finding)}
     columns: tuple[Column[ClusterStatusRow], ...] = (
         Column(title="", cell=lambda row: _cluster_symbol(row).glyph),
-        Column(title="CLUSTER", cell=lambda row: row.cluster_id, shrinks=True),
-        Column(title="NAME", cell=lambda row: row.name or ""),
-        Column(title="CONTEXT", cell=lambda row: row.context or ""),
+        Column(
+            title="CLUSTER", cell=lambda row: row.cluster_id if page.wide else names.short(row.cluster_id), shrinks=True
+        ),
+        Column(title="NAME", cell=lambda row: row.name or "", wide=True),
+        Column(title="CONTEXT", cell=lambda row: row.context or "", wide=len({row.context for row in rows}) < 2),
         Column(title="REGION", cell=lambda row: row.region, wide=len({row.region for row in rows}) < 2),
-        Column(title="STATE", cell=_state_cell),
+        Column(title="STATE", cell=_state_cell, wide=all(_state_cell(row) == "ACTIVE" for row in rows)),
         Column(title="HSMS", cell=_hsms_cell),
-        *(Column(title=_TITLES.get(topic, topic.upper()), cell=_topic_cell(topic)) for topic in _TOPIC_COLUMNS),
+        *(
+            Column(
+                title=_TITLES.get(topic, topic.upper()),
+                cell=_topic_cell(topic),
+                wide=topic in _RARE_COLUMNS and topic not in troubled_topics,
+            )
+            for topic in _TOPIC_COLUMNS
+        ),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
 
@@ -259,9 +276,13 @@ def _state_cell(row: ClusterStatusRow) -> str:
 
 
 def _hsms_cell(row: ClusterStatusRow) -> str:
-    """Format active and all HSMs, then the active ones by the last letter of their zone: `3/3 a:1 b:1 c:1`."""
-    zones = [f"{zone[-1:]}:{count}" for zone, count in row.zones.items()]
-    return " ".join([f"{row.hsms_active}/{row.hsms_total}", *zones])
+    """Format the HSMs that work and all HSMs, with an excess over `min_hsms`: `3/4, 1 more than min_hsms`."""
+    if row.hsms_working is None:
+        return f"{Mark.UNREADABLE.glyph}/{row.hsms_total}"
+    cell = f"{row.hsms_working}/{row.hsms_total}"
+    if row.min_hsms and row.hsms_working > row.min_hsms:
+        cell += f", {row.hsms_working - row.min_hsms} more than min_hsms"
+    return cell
 
 
 def _topic_cell(topic: StatusTopic) -> Callable[[ClusterStatusRow], str]:
@@ -270,10 +291,12 @@ def _topic_cell(topic: StatusTopic) -> Callable[[ClusterStatusRow], str]:
     def cell(row: ClusterStatusRow) -> str:
         worst = next((finding for finding in row.findings if finding.topic == topic), None)
         if worst is None:
-            return "–"
+            is_unchecked = topic is StatusTopic.REACH and row.hsms_total
+            return f"{Mark.UNPROVEN.glyph} {Mark.UNPROVEN.word}" if is_unchecked else "–"
         if topic in (StatusTopic.REACH, StatusTopic.KMS) and not _is_noteworthy(worst):
             return _finding_symbol(worst).glyph
-        return f"{_finding_symbol(worst).glyph} {worst.brief}"
+        is_count = worst.severity == StatusSeverity.OK and worst.about in (KEY_METRIC, USER_METRIC)
+        return f"{_finding_symbol(worst).glyph} {worst.brief}{' counted' if is_count else ''}"
 
     return cell
 

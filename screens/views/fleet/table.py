@@ -10,6 +10,7 @@ from typing import cast
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import list_names, pluralize
+from hsmctl.cluster.rules.staying import staying_hsms
 from hsmctl.screens.state.facts.fleet_state import FleetState, KnownProblems
 from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.screens.state.facts.sync_check import SyncCheck
@@ -121,7 +122,13 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
         TableColumn(heading=("CLUSTER",), text=cluster_name, draw=name_cell, width=10, grows=True),
         *_origin_columns(sessions),
         TableColumn(heading=("STATE",), text=lambda cluster: state_word(cluster.state), width=6, grows=True),
-        TableColumn(heading=("HSMS",), text=_hsm_count_text, draw=_hsm_count_cell, width=5, align_right=True),
+        TableColumn(
+            heading=("HSMS",),
+            text=lambda cluster: _hsm_count_cell(cluster, sessions.fleet)[0][0],
+            draw=lambda cluster: _hsm_count_cell(cluster, sessions.fleet),
+            width=5,
+            align_right=True,
+        ),
         TableColumn(
             heading=("SYNC",),
             text=lambda cluster: sync_cell(cluster)[-1][0].strip(),
@@ -273,12 +280,10 @@ def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: i
     return TableColumn(heading=(head,), text=text, draw=draw, width=width, from_width=from_width)
 
 
-def _hsm_count_text(cluster: Cluster) -> str:
-    """Return the numbers of active HSMs and of all HSMs, such as `2/3`."""
-    return f"{len(cluster.active_hsms)}/{len(cluster.hsms)}"
-
-
-def _hsm_count_cell(cluster: Cluster) -> Spans:
-    all_active = len(cluster.active_hsms) == len(cluster.hsms)
-    count_role = TextRole.PLAIN if all_active else TextRole.WARN
-    return ((_hsm_count_text(cluster), count_role),)
+def _hsm_count_cell(cluster: Cluster, fleet: FleetState) -> Spans:
+    """Return the numbers of the ACTIVE HSMs that are not known to have failed, and of all HSMs, such as `2/3`."""
+    facts = fleet.facts(cluster)
+    failed_ids = facts.unhealthy_ids if facts else ()
+    working_count = len(staying_hsms(cluster, (), failed_ids))
+    count_role = TextRole.PLAIN if working_count == len(cluster.hsms) else TextRole.WARN
+    return ((f"{working_count}/{len(cluster.hsms)}", count_role),)
