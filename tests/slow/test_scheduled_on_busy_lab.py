@@ -67,7 +67,7 @@ class Monitors:
             ended = hsmctl(line, ANY_CODE)
             reports[name] = ended.code and ended.text
         reports["CloudWatch"] = self.alarms(began)
-        reports["cron"] = shell(self.cron).stdout
+        reports["cron"] = shell(self.cron, ANY_CODE).stdout
         job = shell(self.job, ANY_CODE)
         reports["job"] = job.returncode and job.stdout + job.stderr
         return {name: report for name, report in reports.items() if report}

@@ -52,5 +52,6 @@ def test_no_alarm_until_a_listed_key_is_lost(scale):
         assert not alarms, f"{len(alarms)} alarms:\n" + "\n".join(alarms)
 
         hsmctl(f"lab fault inject key-missing --hsm {second_hsm} --key db-kek-000")
-        assert "db-kek-000" in shell(cron).stdout
+        assert "db-kek-000" in shell(cron, ANY_CODE).stdout
+        assert not shell(cron).stdout
         assert "db-kek-000" in hsmctl("status", (1,)).out
