@@ -52,7 +52,7 @@ from hsmctl.host.rules.mtls import NO_CERTIFICATE
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.serving import NotServed, hsm_addresses, judge_serving
-from hsmctl.host.rules.skipped_hosts import is_cut_short
+from hsmctl.host.rules.skipped_hosts import SessionFailure, is_cut_short
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable
@@ -106,7 +106,7 @@ class ClientChecks(Service):
     def check_state(
         self, cluster: Cluster, state: ClientState, *, connect_until: float | None
     ) -> tuple[ClientFinding, ...]:
-        """Return the findings for a host that has already been read.
+        """Return the findings for a host that has already been read; if the session fails, nothing is stored.
 
         Args:
             connect_until: The monotonic deadline for a connection test. With None there is no test, and the findings
@@ -434,6 +434,8 @@ class ClientChecks(Service):
         probe = Command("net probe", cluster=SAME_CLUSTER, options=origin)
         try:
             connected = run_within(connect, "cloudhsm-cli", clock=self.clock, deadline=deadline)
+        except SessionFailure:
+            raise
         except HsmctlError as error:
             fix = error.hint
             if any(other.component == "cli" and _is_setup_error(other) for other in findings):

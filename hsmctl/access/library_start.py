@@ -23,7 +23,7 @@ from hsmctl.host.rules.client_check import (
 )
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import NotServing
-from hsmctl.host.rules.skipped_hosts import is_cut_short
+from hsmctl.host.rules.skipped_hosts import SessionFailure, is_cut_short
 from hsmctl.token.replicas import entry_replica
 from hsmctl.token.rules.agent_host import Unprepared
 from hsmctl.token.rules.library_setup import UnknownSlot
@@ -61,6 +61,8 @@ class LibraryStarts(Service):
             run_within(
                 partial(self._start, cluster, host, deadline), "the library", clock=self.clock, deadline=deadline
             )
+        except SessionFailure:
+            raise
         except HsmctlError as error:
             if not self._is_failed_start(error, deadline):
                 return (untested_library(host, error.why or str(error)),)

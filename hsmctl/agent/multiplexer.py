@@ -15,7 +15,7 @@ import time
 from contextlib import suppress
 
 READY = b"hsmctl multiplexer 1\n"
-SHELL, CONNECT, DATA, ERRORS, TAKEN, END = range(6)
+SHELL, CONNECT, DATA, ERRORS, TAKEN, END, PING = range(7)
 """The kinds of frames. CONNECT has `ADDRESS PORT SECONDS`, and TAKEN the number of bytes that hsmctl has used."""
 MARK = b"%!"
 """Begins each frame, and occurs in none. Programs of the host's login can print between the frames."""
@@ -151,7 +151,10 @@ def main() -> None:
             if not line.endswith(b"\n"):  # the session was cut off
                 break
             number, kind, data = unpack_frame(line)
-            if kind in (SHELL, CONNECT):
+            if kind == PING:
+                with _printing:
+                    _write(1, line)
+            elif kind in (SHELL, CONNECT):
                 channel = channels[number] = _Channel(number)
                 run = channel.run_shell if kind == SHELL else channel.run_connection
                 threading.Thread(target=run, args=(data,), daemon=kind == CONNECT).start()

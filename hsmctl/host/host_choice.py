@@ -15,7 +15,7 @@ from functools import partial
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, Unreachable
-from hsmctl.base.time_limit import current_limit
+from hsmctl.base.time_limit import current_limit, seconds_left, timed_out
 from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.host.rules.skipped_hosts import Overtaken, naming_every_host, skipped_host
 from hsmctl.host.skip_notices import SkipNotices
@@ -23,6 +23,8 @@ from hsmctl.host.skip_notices import SkipNotices
 HEAD_START_SECONDS = 10.0
 """How long a host may be silent before the next is tried in parallel. The slow host can still win. A healthy host
 behind Session Manager needs about 5 s for the tunnel, and a few more to log in and read the client's files."""
+_SHARE_OF_LAST_WAIT = 0.75
+"""Once a host has failed, silent ones get this part of the remaining time, so that the error can name them all."""
 _COSTLY_SECONDS = 2.0
 """A failure that took this long makes the host be tried last for a while."""
 _POSTPONED_SECONDS = 30.0
@@ -204,9 +206,16 @@ class HostChoice:
                     decision.callback(running[-1].decided.set)
                     attempt = partial(running[-1].run, search, progress)
                     threading.Thread(target=copy_context().run, args=(attempt,), daemon=True).start()
+                has_failure = len(failures.keys() - {attempt.host for attempt in running}) > 0
+                last_wait = _SHARE_OF_LAST_WAIT * seconds_left() if has_failure else None
                 try:
-                    ended = progress.get(timeout=head_start if waiting_hosts else None)
+                    ended = progress.get(timeout=head_start if waiting_hosts else last_wait)
                 except queue.Empty:
+                    if not waiting_hosts:
+                        for silent in running:
+                            error = timed_out(f"no answer from {silent.host}")
+                            failures[silent.host] = _Failure(error, silent.serves, _COSTLY_SECONDS)
+                        return None
                     silence = Overtaken(f"no answer within {head_start:.0f} s")
                     failures[running[-1].host] = _Failure(silence, running[-1].serves, _COSTLY_SECONDS)
                     continue

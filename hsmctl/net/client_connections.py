@@ -4,10 +4,10 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Service
-from hsmctl.host.rules.probe import ProbeAnswer, ProbeMethod, ProbePair, ProbeResult
+from hsmctl.host.rules.probe import ProbeAnswer, ProbePair, ProbeResult
 from hsmctl.net.host_probes import HostProbes
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.last_path import PathToHsm
@@ -23,7 +23,7 @@ class ClientConnections(Service):
     def paths(
         self, cluster: Cluster, hosts: Sequence[str], *, stores: bool = False
     ) -> Mapping[str, Mapping[str, PathToHsm]]:
-        """Return each host's path to each HSM, by its id. A host whose sshd forwards nothing tests only TCP.
+        """Return each host's path to each HSM, by its id. A host that passes on no connection tests only TCP.
 
         Args:
             stores: Whether `status` is to know the results.
@@ -32,26 +32,14 @@ class ClientConnections(Service):
         return self.account.read_once(("client connections", cluster.hsms, stores, *hosts), read)
 
     def _test(self, cluster: Cluster, hosts: Sequence[str], *, stores: bool) -> Mapping[str, Mapping[str, PathToHsm]]:
-        results = self._probe(cluster, hosts, ProbeMethod.CHANNEL, stores=stores)
-        unforwarded = {
-            pair.client
-            for pair, outcome in results.items()
-            if isinstance(outcome, Ok) and outcome.value.answer is ProbeAnswer.PROHIBITED
-        }
-        if unforwarded:
-            results |= self._probe(cluster, sorted(unforwarded), ProbeMethod.COMMAND, stores=stores)
+        deadline = self.clock.monotonic() + _SHARE_OF_TIME * seconds_left()
+        results = dict(self.use(HostProbes).probe(cluster, hosts, deadline=deadline, stores=stores))
         paths: dict[str, dict[str, PathToHsm]] = {}
         for pair in sorted(results):
             by_hsm = paths.setdefault(pair.client, {})
             if pair.target.hsm_id not in by_hsm or by_hsm[pair.target.hsm_id].is_open:  # it can have two addresses
                 by_hsm[pair.target.hsm_id] = _path(pair, results[pair])
         return paths
-
-    def _probe(
-        self, cluster: Cluster, hosts: Sequence[str], method: ProbeMethod, *, stores: bool
-    ) -> dict[ProbePair, Outcome[ProbeResult]]:
-        deadline = self.clock.monotonic() + _SHARE_OF_TIME * seconds_left()
-        return dict(self.use(HostProbes).probe(cluster, hosts, deadline=deadline, method=method, stores=stores))
 
 
 def _path(pair: ProbePair, outcome: Outcome[ProbeResult]) -> PathToHsm:

@@ -35,7 +35,7 @@ class HostProbes(Service):
         ports: Sequence[int] = PORTS[:1],
         *,
         deadline: float,
-        method: ProbeMethod = ProbeMethod.CHANNEL,
+        method: ProbeMethod | None = None,
         stores: bool = True,
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """Probe every HSM from every client, and yield each result as it arrives. It `stores` them for `status`."""

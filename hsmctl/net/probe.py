@@ -17,7 +17,7 @@ from hsmctl.base.fanout import fan_out
 from hsmctl.base.settings.clusters import differs_by_cluster
 from hsmctl.connection import Connection, Service
 from hsmctl.host.client_host import ClientHost
-from hsmctl.host.rules.probe import ProbeMethod, ProbePair, ProbeResult, ProbeTarget
+from hsmctl.host.rules.probe import ProbeAnswer, ProbeMethod, ProbePair, ProbeResult, ProbeTarget
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe, connections_to_store, ended_failures, past_probes, probes_to_store
 from hsmctl.state.recall import recall_if_readable
@@ -39,7 +39,7 @@ class NetProbes(Service):
         targets: Sequence[ProbeTarget],
         *,
         deadline: float,
-        method: ProbeMethod = ProbeMethod.CHANNEL,
+        method: ProbeMethod | None = None,
         cluster_id: str = "",
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """Probe every target from every client, and yield each result or error as it arrives.
@@ -48,15 +48,21 @@ class NetProbes(Service):
             clients: The registered names of the client hosts.
             targets: The HSM addresses and ports to connect to.
             deadline: The monotonic time at which to give up.
-            method: CHANNEL connects through the host's port forwarding and tests TLS too. COMMAND runs a shell script
-                on the host and tests only TCP.
+            method: CHANNEL connects through the host and tests TLS too. COMMAND runs a shell script on the host and
+                tests only TCP. By default COMMAND is used only for a host that can pass on no connection.
             cluster_id: The cluster against whose CA the HSMs' certificates are checked, and in whose history the
                 results are stored. If it is empty, nothing is stored.
         """
         return self.probe_each(dict.fromkeys(clients, targets), deadline=deadline, method=method, cluster_id=cluster_id)
 
     def probe_each(
-        self, targets: _TargetsByClient, *, deadline: float, method: ProbeMethod, cluster_id: str, stores: bool = True
+        self,
+        targets: _TargetsByClient,
+        *,
+        deadline: float,
+        method: ProbeMethod | None,
+        cluster_id: str,
+        stores: bool = True,
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """Like `probe`, but each client has targets of its own."""
         if not any(targets.values()):
@@ -66,7 +72,11 @@ class NetProbes(Service):
                 client: stack.enter_context(closing(_HostConnection(self.connection, client, deadline)))
                 for client in targets
             }
-            probe_all = self._probe_by_channel if method is ProbeMethod.CHANNEL else self._probe_by_command
+            probe_all = {
+                ProbeMethod.CHANNEL: self._probe_by_channel,
+                ProbeMethod.COMMAND: self._probe_by_command,
+                None: self._probe_either_way,
+            }[method]
             results: list[tuple[ProbePair, Outcome[ProbeResult]]] = []
             try:
                 for result in probe_all(hosts, targets, cluster_id, deadline):
@@ -81,7 +91,7 @@ class NetProbes(Service):
 
         `host_names` selects the hosts that the settings assign to this cluster; a host that is not in the settings at
         all is not excluded. `probes_to_store` keeps only the results that should replace the stored ones. It leaves out
-        hosts that are down, and all ports but the first HSM port, the only one that Client SDK 5 needs.
+        paths that were not tested, and all ports but the first HSM port, the only one that Client SDK 5 needs.
         """
         history = self.connection.history
         now = self.clock.now()
@@ -144,6 +154,18 @@ class NetProbes(Service):
             return self.use(TlsProber)
         return TlsProber(self.clock, customer_ca)
 
+    def _probe_either_way(
+        self, hosts: Mapping[str, _HostConnection], targets: _TargetsByClient, cluster_id: str, deadline: float
+    ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
+        """Probe with TLS, and with a shell command where the host can pass on no connection."""
+        for_command: dict[str, list[ProbeTarget]] = {}
+        for pair, outcome in self._probe_by_channel(hosts, targets, cluster_id, deadline):
+            if isinstance(outcome, Ok) and outcome.value.answer is ProbeAnswer.PROHIBITED:
+                for_command.setdefault(pair.client, []).append(pair.target)
+            else:
+                yield pair, outcome
+        yield from self._probe_by_command(hosts, for_command, cluster_id, deadline)
+
     def _probe_by_channel(
         self, hosts: Mapping[str, _HostConnection], targets: _TargetsByClient, cluster_id: str, deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
@@ -165,7 +187,7 @@ class NetProbes(Service):
         def probe_from_client(client: str) -> tuple[ProbeResult, ...]:
             return self._prober(cluster_id).probe_by_command(hosts[client].host(), targets[client], deadline)
 
-        for client, outcome in fan_out(tuple(hosts), probe_from_client, clock=self.clock, deadline=deadline):
+        for client, outcome in fan_out(tuple(targets), probe_from_client, clock=self.clock, deadline=deadline):
             for index, target in enumerate(targets[client]):
                 if isinstance(outcome, Failed):
                     yield ProbePair(client, target), outcome

@@ -430,7 +430,7 @@ def _finding_row(finding: ClientFinding) -> ClientFindingRow:
         host=finding.host,
         component=finding.component,
         what=finding.what.value,
-        level=finding.level,
+        level=FindingLevel.BAD if finding.misses_working_hsm else finding.level,
         says=finding.says,
         fix=finding.fix or None,
     )

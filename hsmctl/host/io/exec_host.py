@@ -20,14 +20,14 @@ from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import IO
 
-from hsmctl.agent.multiplexer import READY
 from hsmctl.base.command import ShellCommand
 from hsmctl.base.errors import UsageError
 from hsmctl.base.time_limit import deadline_for_answer, timed_out
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.framed_shell import FramedSession, FramedShells, FramedTerminal, RemoteStreams
-from hsmctl.host.io.multiplexed_session import MultiplexedSession, multiplexer_command
-from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, failure_from_message
+from hsmctl.host.io.multiplexed_session import MultiplexedSession, RelayedStream, start_multiplexer
+from hsmctl.host.io.orphan_guard import OrphanGuard
+from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer
 
 _CHUNK = 64 * 1024
 _END_SECONDS = 1.0
@@ -61,7 +61,7 @@ class ExecHost:
         self._shells = self._sessions
         self._restarting = threading.Lock()
         self._closed = threading.Event()
-        self._multiplexed = self._start_multiplexer(deadline) if self._sessions.has("python3", deadline) else None
+        self._multiplexed = self._start_multiplexer(deadline)
         if self._multiplexed:
             self._shells = FramedShells(name, self._start_shell, no_shell_fix, terminal_fix, has_python=True)
 
@@ -71,18 +71,10 @@ class ExecHost:
 
     def open_stream(self, address: str, port: int, deadline: float) -> RelayedStream | ConnectionFailure:
         """Open a TCP connection from the host. If it cannot be opened, return the reason."""
-        seconds = max(0.001, deadline - time.monotonic())
-        deadline += seconds  # the way to the host must not count as the time of the connection
-        multiplexed = self._running_multiplexer(deadline)
-        if multiplexed is None:
-            return ConnectionFailure(ProbeAnswer.PROHIBITED, "the host has no python3; use --method command")
-        relay = FramedSession(multiplexed.open_connection(address, port, seconds), set())
-        first_line = self._shells.read_until(relay, "\n", "python3", deadline)
-        state, _, detail = first_line.decode(errors="replace").partition(" ")
-        if state != "open":
-            relay.close()
-            return failure_from_message(detail)
-        return RelayedStream(relay, float(detail))
+        seconds = deadline - time.monotonic()
+        if multiplexed := self._running_multiplexer(deadline + seconds):
+            return multiplexed.open_stream(address, port, seconds)
+        return ConnectionFailure(ProbeAnswer.PROHIBITED, "the host has no python3; use --method command")
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> FramedTerminal:
         """Start a program in a terminal on the host. Its command line must be constant.
@@ -128,14 +120,9 @@ class ExecHost:
             self._restarting.release()
 
     def _start_multiplexer(self, deadline: float) -> MultiplexedSession | None:
-        """Start the multiplexer in a session; None if the host's Python is too old or incomplete for it."""
         # ssh and `sh -c` take a whole command line as one word.
         shell = re.split(r"[\s;&|]", self._command[-1].rstrip())[-1]
-        session = self._sessions.open_process(multiplexer_command(shell), deadline)
-        if session.read_until(READY.decode(), deadline_for_answer(deadline)) is not None:
-            return MultiplexedSession(session)
-        session.close()
-        return None
+        return start_multiplexer(self.name, self._sessions, shell, deadline)
 
     def _start_session(self, _deadline: float) -> ExecProcess:
         try:
@@ -144,27 +131,6 @@ class ExecHost:
             what = f"cannot run {self._command[0]} for client {self.name}"
             fix = "install it, or correct exec in the context"
             raise UsageError(what, error.strerror or str(error), fix) from error
-
-
-class RelayedStream:
-    """A TCP connection from the host, relayed by the multiplexer."""
-
-    def __init__(self, relay: FramedSession, connect_seconds: float) -> None:
-        self.connect_seconds = connect_seconds
-        """How long it took to open, measured on the host."""
-        self._relay = relay
-
-    def send(self, data: bytes, deadline: float) -> None:
-        """Send all data."""
-        self._relay.send(data, deadline)
-
-    def receive(self, deadline: float) -> bytes | None:
-        """Receive data; empty at the end of the connection, None at the deadline."""
-        return self._relay.receive(deadline)
-
-    def close(self) -> None:
-        """Close the connection."""
-        self._relay.close()
 
 
 class ExecProcess:
@@ -177,6 +143,8 @@ class ExecProcess:
         pipe = subprocess.PIPE
         # In a session of its own the command gets no Ctrl-C, and cannot ask at hsmctl's terminal.
         self._child = subprocess.Popen(command, 0, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True)  # noqa: S603 - from the configuration
+        self._guard = OrphanGuard(self._child.pid)
+        """Holds until the host answers. From then on, the end of the input ends the session."""
         self._stdin, self._stdout, self._stderr = filter(
             None, (self._child.stdin, self._child.stdout, self._child.stderr)
         )
@@ -241,6 +209,7 @@ class ExecProcess:
                 os.killpg(self._child.pid, signal.SIGKILL)
             with suppress(subprocess.TimeoutExpired):  # it may belong to another user, as sudo does
                 self._child.wait(_END_SECONDS)
+        self._guard.release()
         self._error_output = self.take_errors()
         with self._using_pipes:
             self._stderr.close()
@@ -276,6 +245,7 @@ class ExecProcess:
         if not chunk:
             self._open_outputs.remove(stream)
         elif stream is self._stdout:
+            self._guard.release()
             self._received += chunk
         else:
             self._error_output = (self._error_output + chunk)[-_CHUNK:]

@@ -22,8 +22,9 @@ from hsmctl.base.shell_lines import posix_line
 from hsmctl.base.text_format import printable, shorten
 from hsmctl.base.time_limit import deadline_for_answer
 from hsmctl.host.client_host import ENDS_ON_HANG_UP, CommandResult
+from hsmctl.host.io.session_pulse import session_lost
 from hsmctl.host.io.terminal import COLUMNS, KIND, ROWS, timed_out
-from hsmctl.host.rules.skipped_hosts import ConnectionLost
+from hsmctl.host.rules.skipped_hosts import ConnectionLost, NoShell
 
 PYTHON = ("python3", "-I", "-S", "-c")
 _IN_TERMINAL = """import os, select, sys
@@ -42,6 +43,8 @@ except OSError:
     pass
 """
 """Runs a shell command in a terminal, which hangs up when standard input ends."""
+_IN_SCRIPT = r"""SHELL=sh script -qfc "$1" /dev/null; printf '\000'"""
+"""The same without Python. The NUL shows that the program has ended, and not its session."""
 _LIST_PROGRAMS = (
     "$(python3 -I -S -c '' </dev/null >/dev/null 2>&1 && echo python3; command -v script >/dev/null && echo script)"
 )
@@ -61,7 +64,7 @@ _LINE_CHARACTERS = 1000
 """The length of the pieces of a long input line; a terminal truncates lines after 4,095 characters."""
 
 
-class LateShell(Unreachable):
+class LateShell(NoShell):
     """No shell answered before the deadline. The hint advises a longer --timeout."""
 
 
@@ -103,7 +106,11 @@ class FramedSession:
     def receive(self, deadline: float) -> bytes | None:
         """Receive data; empty at the end of the output, None at the deadline."""
         if not self._unread:
-            return self._session.receive(deadline)
+            try:
+                return self._session.receive(deadline)
+            except ConnectionLost:
+                self.close()
+                raise
         data = self._unread
         self._unread = b""
         return data
@@ -226,7 +233,8 @@ class FramedShells:
         if self.has("python3", deadline):
             return FramedTerminal(self.open_process((*PYTHON, _IN_TERMINAL, line), deadline))
         if self.has("script", deadline):
-            return FramedTerminal(self.open_process(("env", "SHELL=sh", "script", "-qfc", line, "/dev/null"), deadline))
+            session = self.open_process(("sh", "-c", _IN_SCRIPT, "sh", line), deadline)
+            return _ScriptTerminal(session, self._host)
         why = "cloudhsm-cli asks for passwords only in a terminal, and the host has neither python3 nor script"
         raise UsageError(f"no terminal on {self._host}", why, "install python3 or util-linux there")
 
@@ -313,7 +321,7 @@ class FramedShells:
             return
         outcome = "the session ended"
         fix = self._no_shell_fix
-        error_class = Unreachable
+        error_class = NoShell
         if time.monotonic() >= deadline:
             error_class = LateShell
             outcome = "timed out"
@@ -339,7 +347,7 @@ class FramedTerminal:
         self._session.send(data, deadline_for_answer())
 
     def receive(self, deadline: float) -> bytes:
-        """Receive output; empty if the program or the session has ended."""
+        """Receive output; empty if the program has ended."""
         chunk = self._session.receive(deadline)
         if chunk is None:
             raise timed_out()
@@ -348,6 +356,25 @@ class FramedTerminal:
     def close(self) -> None:
         """Hang up."""
         self._session.close()
+
+
+class _ScriptTerminal(FramedTerminal):
+    """A terminal that `_IN_SCRIPT` runs, perhaps in a session of its own, whose end looks like the program's."""
+
+    def __init__(self, session: FramedSession, host: str) -> None:
+        super().__init__(session)
+        self._host = host
+        self._has_ended = False
+
+    def receive(self, deadline: float) -> bytes:
+        """Receive output; empty if the program has ended."""
+        if self._has_ended:
+            return b""
+        chunk = super().receive(deadline)
+        if not chunk:
+            raise session_lost(self._host, self._session.complaint())
+        self._has_ended = chunk.endswith(b"\0")
+        return chunk.removesuffix(b"\0")
 
 
 def _escape_for_printf(data: bytes) -> str:

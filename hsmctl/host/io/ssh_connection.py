@@ -25,6 +25,7 @@ from hsmctl.base.errors import HsmctlError, UsageError, reason
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.shell_lines import posix_line
 from hsmctl.host.io.expired_sign_in import renewal_hint
+from hsmctl.host.io.orphan_guard import OrphanGuard
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig, SshSettings
 from hsmctl.host.io.ssh_host_key import check_host_key, command_lines, known_lines
 from hsmctl.host.io.ssh_login import NeedsOpenSsh, log_in
@@ -63,6 +64,7 @@ class ProxyCommand:
                 stderr=self._stderr_file,
                 process_group=0,
             )
+        self._guard = OrphanGuard(self._process.pid)
         self.wanted_terminal_input = False
         """Whether it has tried to read from the terminal."""
         threading.Thread(target=self._watch, name=f"watch {self._process.pid}", daemon=True).start()
@@ -100,6 +102,7 @@ class ProxyCommand:
         except subprocess.TimeoutExpired:
             self._signal(signal.SIGKILL)
             self._process.wait()
+        self._guard.release()
 
     def _signal(self, number: signal.Signals) -> None:
         with suppress(ProcessLookupError):

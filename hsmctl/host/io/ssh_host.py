@@ -10,20 +10,24 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from typing import cast
 
 import paramiko
 
-from hsmctl.base.errors import Unreachable, reason
-from hsmctl.base.time_limit import timed_out
+from hsmctl.base.errors import Unreachable, UsageError, reason
+from hsmctl.base.time_limit import deadline_for_answer, timed_out
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.framed_shell import FramedSession, FramedShells, FramedTerminal
+from hsmctl.host.io.multiplexed_session import MultiplexedSession, RelayedStream, start_multiplexer
+from hsmctl.host.io.session_pulse import SILENT, session_lost
 from hsmctl.host.io.ssh_connection import SshConnection
-from hsmctl.host.io.ssh_transport import closing_at, time_left
+from hsmctl.host.io.ssh_transport import SshTransport, closing_at, time_left
 from hsmctl.host.io.terminal import COLUMNS, KIND, ROWS
-from hsmctl.host.rules.probe import ConnectionFailure
-from hsmctl.host.rules.skipped_hosts import ConnectionLost
+from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer
+from hsmctl.host.rules.skipped_hosts import ConnectionLost, NoShell
 
 _CHUNK = 64 * 1024
+_END_SECONDS = 0.5
 
 
 class _TerminalRefusedError(Exception):
@@ -48,6 +52,9 @@ class SshHost:
         self._connections = [connection]
         self._connect = connect
         self._closed = threading.Event()
+        self._starting_relay = threading.Lock()
+        self._has_tried_relay = False
+        self._relay: MultiplexedSession | None = None
         no_shell_fix = f"use a user and key that may run commands; this must print ok: echo echo ok | {ssh_command} sh"
         terminal_fix = "use a user and key whose commands run without a terminal"
         self._shells = FramedShells(name, partial(self._start, "sh"), no_shell_fix, terminal_fix, runs_in_terminal=True)
@@ -61,15 +68,34 @@ class SshHost:
         """Run a command."""
         return self._shells.run(command, stdin, deadline)
 
-    def open_stream(self, address: str, port: int, deadline: float) -> SshStream | ConnectionFailure:
-        """Open a TCP connection through the host's sshd. If it cannot be opened, return the reason."""
-        try:
-            channel = self._connections[-1].transport.open_tcp(address, port, deadline)
-        except paramiko.SSHException as error:
-            raise self._connection_lost_error(reason(error)) from error
-        if isinstance(channel, ConnectionFailure):
-            return channel
-        return SshStream(channel)
+    def open_stream(self, address: str, port: int, deadline: float) -> SshStream | RelayedStream | ConnectionFailure:
+        """Open a TCP connection through the host's sshd, or through a relay if that forwards nothing.
+
+        If it cannot be opened, return the reason.
+        """
+        seconds = deadline - time.monotonic()
+        transport = self._connections[-1].transport
+        with transport.pulse.watching(deadline) as was_silent:
+            try:
+                channel = transport.open_tcp(address, port, deadline)
+            except paramiko.SSHException as error:
+                raise self._connection_lost_error(reason(error)) from error
+        if not isinstance(channel, ConnectionFailure):
+            return SshStream(channel, self.name)
+        if time.monotonic() >= deadline and was_silent():
+            raise self._connection_lost_error(SILENT)
+        if channel.answer is ProbeAnswer.PROHIBITED and (relay := self._running_relay()):
+            return relay.open_stream(address, port, seconds)
+        return channel
+
+    def _running_relay(self) -> MultiplexedSession | None:
+        """Return the multiplexer, which is started when it is first needed; None if the host cannot run it."""
+        with self._starting_relay:
+            if not self._has_tried_relay:
+                with suppress(UsageError, NoShell):  # the login gets no shell, or only one in a terminal
+                    self._relay = start_multiplexer(self.name, self._shells, "sh", deadline_for_answer())
+                self._has_tried_relay = True
+            return self._relay
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> FramedTerminal:
         """Start a program in a terminal, created by python3 or `script` on the host if possible, or else by sshd.
@@ -96,6 +122,8 @@ class SshHost:
     def close(self) -> None:
         """Close the SSH connections."""
         self._closed.set()
+        if self._relay:
+            self._relay.close()
         for connection in self._connections:
             connection.close()
 
@@ -107,7 +135,7 @@ class SshHost:
                 _request_terminal(channel)
             with suppress(paramiko.SSHException, OSError):  # a session that has ended may have said why
                 channel.exec_command(line)
-        return SshSession(channel)
+        return SshSession(channel, self.name)
 
     def _open_channel(self, deadline: float) -> paramiko.Channel:
         """Open a session on any connection that sshd allows another on, or else on a new connection."""
@@ -119,7 +147,7 @@ class SshHost:
             return connection.transport.open_session(timeout=time_left(deadline))
         except paramiko.ChannelException as error:
             why = "its sshd refuses every session (MaxSessions)"
-            raise Unreachable(f"no shell on {self.name}", why, "raise MaxSessions in its sshd_config") from error
+            raise NoShell(f"no shell on {self.name}", why, "raise MaxSessions in its sshd_config") from error
         except (paramiko.SSHException, OSError, EOFError) as error:
             raise self._connection_lost_error(reason(error)) from error
 
@@ -152,8 +180,11 @@ def _request_terminal(channel: paramiko.Channel) -> None:
 class SshStream:
     """A TCP connection through an SSH channel."""
 
-    def __init__(self, channel: paramiko.Channel) -> None:
+    def __init__(self, channel: paramiko.Channel, host: str) -> None:
         self._channel = channel
+        self._host = host
+        self._transport = cast(SshTransport, channel.get_transport())
+        self._is_closed = False
 
     def send(self, data: bytes, deadline: float) -> None:
         """Send all data."""
@@ -163,7 +194,15 @@ class SshStream:
                 self._channel.sendall(data[start : start + _CHUNK])
 
     def receive(self, deadline: float) -> bytes | None:
-        """Receive data; empty at the end of the connection, None at the deadline."""
+        """Receive data; empty at its end, None at the deadline. Raises ConnectionLost if the SSH connection fails."""
+        data = self._transport.pulse.receive(self._receive, deadline, self._host)
+        if data == b"" and not (self._channel.eof_received or self._is_closed):
+            self._transport.join(_END_SECONDS)  # it closes its channels before it counts as ended
+            if not self._transport.is_active():
+                raise session_lost(self._host, "the SSH connection ended")
+        return data
+
+    def _receive(self, deadline: float) -> bytes | None:
         seconds_left = deadline - time.monotonic()
         if seconds_left <= 0:  # even if more data arrives
             return None
@@ -177,6 +216,7 @@ class SshStream:
 
     def close(self) -> None:
         """Close the channel."""
+        self._is_closed = True
         with suppress(paramiko.SSHException, OSError, EOFError):
             self._channel.close()
 

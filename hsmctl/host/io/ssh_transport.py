@@ -11,7 +11,7 @@ import socket
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import cast
 
@@ -21,6 +21,7 @@ from paramiko.packet import Packetizer
 
 from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import answer_timeout
+from hsmctl.host.io.session_pulse import SessionPulse
 from hsmctl.host.io.ssh_certificate import SUFFIX, plain_key, type_of
 from hsmctl.host.io.ssh_host_key import AUTHORITY, HostKey, KnownHost
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, failure_from_message
@@ -50,11 +51,13 @@ class _GreetingReader(Packetizer):
     """The last other line that was read while the version line has not arrived, for error messages."""
     silent_since: float | None = None
     """When the server last sent something, if a keep-alive is unanswered; otherwise None."""
+    pulse: SessionPulse
 
     def read_message(self) -> tuple[int, paramiko.Message]:
         """Read a message, which shows that the server is alive."""
         message = super().read_message()
         self.silent_since = None
+        self.pulse.note_answer()
         return message
 
     def readline(self, timeout: float) -> str:  # noqa: ARG002 - paramiko's signature
@@ -73,6 +76,7 @@ class SshTransport(paramiko.Transport):
     def __init__(self, sock: socket.socket | paramiko.Channel) -> None:
         super().__init__(sock, disabled_algorithms=_WEAK, packetizer_class=_GreetingReader)
         self._greeting = cast(_GreetingReader, self.packetizer)
+        self.pulse = self._greeting.pulse = SessionPulse(self._ping)
         self._algorithms: tuple[str, ...] = ()
         self._this_thread = threading.local()
         self._reasons: dict[int, tuple[int, str]] = {}
@@ -120,12 +124,16 @@ class SshTransport(paramiko.Transport):
             self._greeting.silent_since = now - _KEEPALIVE_SECONDS
         elif now - self._greeting.silent_since >= max_silence_seconds:
             raise paramiko.SSHException("the host has stopped answering")
+        self._ping()
+
+    def _ping(self) -> None:
         request = paramiko.Message()
         request.add_byte(cMSG_GLOBAL_REQUEST)
         request.add_string("keepalive@openssh.com")
         request.add_boolean(b=True)
         if self.clear_to_send.is_set():  # not during a key exchange
-            self.packetizer.send_message(request)
+            with suppress(OSError, EOFError):  # paramiko's thread notices that the connection has ended
+                self.packetizer.send_message(request)
 
     def measure_round_trip(self, deadline: float) -> float:
         """The shortest of three round-trip times in seconds."""

@@ -288,6 +288,11 @@ class ClientFinding(Finding):
     is_in_doubt: bool = False
     """Whether it is a fault only if the cluster enforces mutual TLS, which is not known."""
 
+    @property
+    def misses_working_hsm(self) -> bool:
+        """Whether the host connects to some HSMs, and no failure of the others explains that."""
+        return self.what is ClientAspect.CONNECTION and self.level is FindingLevel.WARN and not self.unhealthy_hsms
+
 
 def untested(host: str, component: str, what: ClientAspect, question: str, why: str) -> ClientFinding:
     """Return the note that a question, such as "whether it starts", could not be answered."""

@@ -21,12 +21,20 @@ from hsmctl.host.rules.serving import NotServing, SkippedHost, configure_command
 from hsmctl.token.rules.agent_host import Unprepared
 
 
-class HostDown(Unreachable):
+class SessionFailure(Unreachable):
+    """hsmctl's own session to a host failed, which says nothing about that host's connection to the HSMs."""
+
+
+class HostDown(SessionFailure):
     """No SSH connection to a host could be opened, as when its instance is stopped."""
 
 
-class ConnectionLost(Unreachable):
-    """The connection to a host ended before its answer, which says nothing about that host's connection to the HSMs."""
+class NoShell(SessionFailure):
+    """A session to a host gave no shell."""
+
+
+class ConnectionLost(SessionFailure):
+    """The session to a host ended or fell silent before its answer."""
 
 
 class WrongCa(Unreachable):
@@ -42,7 +50,7 @@ def is_cut_short(error: HsmctlError, *, has_time_left: bool) -> bool:
 
     That says nothing about the host. A program that stays silent while time is left has hung.
     """
-    return isinstance(error, HostDown | ConnectionLost) or (isinstance(error, TimedOut) and not has_time_left)
+    return isinstance(error, SessionFailure) or (isinstance(error, TimedOut) and not has_time_left)
 
 
 def naming_every_host(cluster_id: str, errors: Mapping[str, HsmctlError], leading: HsmctlError) -> HsmctlError:
@@ -84,7 +92,7 @@ def skipped_host(
         )
     if isinstance(error, Overtaken):
         return SkippedHost(name=name, says=f"{name} gave {error}", is_broken=True, may_be_stopped=not serves, fix=fix)
-    if isinstance(error, ConnectionLost):
+    if isinstance(error, ConnectionLost) or (serves and isinstance(error, SessionFailure)):
         return SkippedHost(name=name, says=f"{name} could not be asked ({error})", is_broken=True, fix=error.hint)
     is_unprepared = isinstance(error, Unprepared)
     has_addresses = serves or isinstance(error, WrongCa)

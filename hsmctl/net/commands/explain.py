@@ -19,6 +19,7 @@ from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.net.commands import options
+from hsmctl.net.commands.client_faults import ClientFaultRow, client_fault_rows, fault_lines, verdict_line
 from hsmctl.net.commands.matrix_output import matrix, worst_verdict
 from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.commands.path_output import PairRow, draw_pairs, fix_grouping_key, format_remarks, pair_row
@@ -43,6 +44,8 @@ class NetExplained:
     pairs: tuple[PairRow, ...]
     asked: PairRow | None
     """The pair that the snapshot or --hsm selects."""
+    client_faults: tuple[ClientFaultRow, ...] = ()
+    """What the last tests of these hosts have found. The verdict and the exit code are only about the paths."""
 
 
 @verb(
@@ -86,7 +89,9 @@ def explain(
     report = explained(loaded.inquiry)
     answer = document(report, loaded.names)
     if loaded.cluster:
-        answer = replace(answer, pairs=tuple(_add_hsmctl_fixes(session, loaded.cluster, answer.pairs)))
+        pairs = tuple(_add_hsmctl_fixes(session, loaded.cluster, answer.pairs))
+        faults = client_fault_rows(session, loaded.cluster, ((row.name, row.verdict) for row in pairs if row.name))
+        answer = replace(answer, pairs=pairs, client_faults=faults)
     return loaded.with_link_advice(report.pairs).show(session, EXPLAIN, answer, report.exit_code)
 
 
@@ -133,16 +138,21 @@ def document(report: NetReport, names: Mapping[str, str]) -> NetExplained:
 
 def _lines(document: NetExplained, page: Page) -> Iterator[str]:
     """Yield the text output."""
+    yield from _path_lines(document, page)
+    yield from fault_lines(document.client_faults)
+
+
+def _path_lines(document: NetExplained, page: Page) -> Iterator[str]:
+    mark = NetVerdict(document.verdict).mark
     if document.verdict == NetVerdict.REACHABLE and not page.wide:
         clients = list(dict.fromkeys(row.client_label for row in document.pairs))
         hsms = pluralize(len({row.hsm for row in document.pairs}), "HSM")
         sentence = f"The AWS configuration lets {list_names(clients)} reach {hsms}"
-        yield f"{NetVerdict(document.verdict).mark.glyph} {sentence}. To test it: " + Command(
-            "net probe", cluster=SAME_CLUSTER
-        )
+        line = verdict_line(mark, sentence, document.client_faults)
+        yield line if document.client_faults else f"{line}. To test it: " + Command("net probe", cluster=SAME_CLUSTER)
         yield from format_remarks(document.pairs, page.width)
         return
-    yield f"{NetVerdict(document.verdict).mark.glyph} {document.says}"
+    yield verdict_line(mark, document.says, document.client_faults)
     if page.wide or len(_group_by_cause(_not_reachable(document.pairs))) > 1:
         yield ""
         yield from matrix(document.pairs, page)

@@ -41,6 +41,7 @@ from hsmctl.host.rules.probe import (
     probe_targets,
 )
 from hsmctl.net.commands import options
+from hsmctl.net.commands.client_faults import ClientFaultRow, client_fault_rows, fault_lines, verdict_line
 from hsmctl.net.commands.matrix_output import worst_verdict
 from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.expected_clients import ExpectedClients
@@ -100,6 +101,8 @@ class NetProbed:
     says: str
     exit: int
     pairs: tuple[ProbeRow, ...]
+    client_faults: tuple[ClientFaultRow, ...] = ()
+    """What the last tests of these hosts have found. The verdict and the exit code are only about the paths."""
 
 
 def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
@@ -113,7 +116,16 @@ def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
         says += f"; {pluralize(len(compared) - predicted_count, 'result')} not predicted by the configuration"
     elif predicted_count == len(rows):
         says += ", as the configuration predicts"
+    if tcp_only := _without_tls(rows):
+        says += "; TLS was not tested" + (
+            "" if len(tcp_only) == len({row.client for row in rows}) else f" from {list_names(tcp_only)}"
+        )
     return NetProbed(verdict=worst_verdict(verdicts), says=says, exit=_exit_code(rows), pairs=rows)
+
+
+def _without_tls(rows: Sequence[ProbeRow]) -> list[str]:
+    """Return the clients that opened a connection without a TLS handshake."""
+    return list(dict.fromkeys(row.client for row in rows if row.answer == ProbeAnswer.OPEN))
 
 
 def _exit_code(rows: Sequence[ProbeRow]) -> ExitCode:
@@ -131,11 +143,19 @@ def _exit_code(rows: Sequence[ProbeRow]) -> ExitCode:
 
 
 def _lines(document: NetProbed, page: Page) -> Iterator[str]:
-    rows = sorted(document.pairs, key=lambda row: WORST_FIRST.index(NetVerdict(row.verdict)))
-    mark = Mark.PROVED
+    tcp_only = _without_tls(document.pairs)
+    mark = Mark.UNPROVEN if tcp_only else Mark.PROVED
     if document.exit:
         mark = NetVerdict(document.verdict).mark
-    yield f"{mark.glyph} {document.says}"
+    yield verdict_line(mark, document.says, document.client_faults)
+    yield from _path_lines(document, page)
+    yield from fault_lines(document.client_faults)
+    if unchecked := [name for name in tcp_only if all(fault.client != name for fault in document.client_faults)]:
+        yield "next: " + Command("client check", *unchecked, cluster=SAME_CLUSTER)
+
+
+def _path_lines(document: NetProbed, page: Page) -> Iterator[str]:
+    rows = sorted(document.pairs, key=lambda row: WORST_FIRST.index(NetVerdict(row.verdict)))
     if not page.wide and not any(row.error or _needs_sentence(row) for row in rows):
         return
     yield ""
@@ -293,9 +313,7 @@ type _PairKey = tuple[str, str, int, int]
     "--method",
     cls=Rare,
     type=click.Choice([str(method) for method in ProbeMethod]),
-    default=str(ProbeMethod.CHANNEL),
-    show_default=True,
-    help="channel: through the client's sshd. command: with a shell there, TCP only.",
+    help="channel: through the client, with TLS. command: with a shell there, TCP only. Default: the best that works.",
 )
 @timeout_option()
 @options.snapshot_option
@@ -307,7 +325,7 @@ def probe(
     typed_clients: tuple[str, ...],
     local: bool,
     ports: tuple[int, ...] | None,
-    method: str,
+    method: str | None,
     from_snapshot: Path | None,
 ) -> int:
     """Test real connections from client hosts to the HSMs.
@@ -343,7 +361,7 @@ def probe(
         clients,
         net_options.ports or (),
         static_pairs,
-        method=ProbeMethod(method),
+        method=ProbeMethod(method) if method else None,
         seconds=seconds,
     )
     if probed_cluster.cluster_id and any(row.verdict == NetVerdict.UNKNOWN for row in rows):
@@ -352,6 +370,9 @@ def probe(
     if not (typed_clients or local) and (untested := _names_without_login(session, probed_cluster.cluster_id)):
         warnings += (f"did not test {list_names(untested)}, where hsmctl has no login",)
     document = probe_document(rows)
+    if probed_cluster.cluster_id:
+        faults = client_fault_rows(session, probed_cluster, ((row.client, row.verdict) for row in rows))
+        document = replace(document, client_faults=faults)
     return session.show(PROBE, document, region=probed_cluster.region or None, warnings=warnings, code=document.exit)
 
 
@@ -457,7 +478,7 @@ def _probe_all(
     ports: Sequence[int],
     static: Mapping[_PairKey, PairResult],
     *,
-    method: ProbeMethod,
+    method: ProbeMethod | None,
     seconds: float,
 ) -> tuple[ProbeRow, ...]:
     """Probe every HSM from every client; on a terminal, each result is shown when it arrives.
@@ -473,7 +494,7 @@ def _probe_all(
     for pair, outcome in outcomes:
         target = pair.target
         static_pair = static.get((pair.client, target.hsm_id, target.port, _family(target)))
-        rows[pair] = _probe_row(pair, outcome, static_pair, method)
+        rows[pair] = _probe_row(pair, outcome, static_pair, method or ProbeMethod.CHANNEL)
         if session.out.interactive:
             session.out.say(f"{probe_mark(rows[pair]).glyph} {pair}: {answer_words(rows[pair])}")
     pairs = (ProbePair(client, target) for client in clients for target in probe_targets(cluster, ports))
@@ -505,7 +526,7 @@ def _probe_row(
         address=pair.target.address,
         port=pair.target.port,
         family=_family(pair.target),
-        method=method.value,
+        method=(result.method if result else method).value,
         answer=None,
         detail=None,
         p50=None,

@@ -149,6 +149,8 @@ def _kept_rows(answer: Mapping[str, Any], operation: AwsOperation) -> Iterator[J
         kept_row = _kept_fields(row, operation.kept)
         if operation.operation == "DescribeNetworkInterfaces":
             kept_row |= _signs_of_use(row_of({"Description": "", **row}, operation.operation))
+        if operation.operation == "DescribeClientVpnRoutes":
+            kept_row.setdefault("RouteAction", "include")
         yield kept_row
 
 

@@ -23,7 +23,7 @@ from hsmctl.base.pem import read_certificates
 from hsmctl.base.time_limit import deadline_for_answer, more_time
 from hsmctl.connection import Connection
 from hsmctl.host.client_host import ClientHost
-from hsmctl.host.io.exec_host import RelayedStream
+from hsmctl.host.io.multiplexed_session import RelayedStream
 from hsmctl.host.rules.probe import (
     ConnectionFailure,
     ProbeAnswer,
@@ -111,7 +111,7 @@ class TlsProber:
     def probe_by_command(
         self, host: ClientHost, targets: Sequence[ProbeTarget], deadline: float
     ) -> tuple[ProbeResult, ...]:
-        """Probe ports with a shell command on the host, TCP only. For hosts whose sshd does not forward connections.
+        """Probe ports with a shell command on the host, TCP only. For hosts that can pass on no connection.
 
         Raises:
             Unreachable: the client host does not answer, lacks the shell, or there is too little time left.

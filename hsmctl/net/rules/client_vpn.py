@@ -71,7 +71,8 @@ class ClientVpn:
 
         def read_route(route: Row) -> ClientVpnRoute:
             cidr = route.need_cidr("DestinationCidr")
-            if route.text("RouteAction") == "exclude":
+            # At a transit gateway only this field tells the two kinds apart, and snapshots before 0.12.0 lack it.
+            if (route.need if gateway_id else route.text)("RouteAction") == "exclude":
                 return ClientVpnRoute(cidr, "", excludes=True)
             return ClientVpnRoute(cidr, subnet_of(route, "TargetSubnet"))
 

@@ -11,10 +11,9 @@ from datetime import datetime
 from functools import partial
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
-from hsmctl.base.errors import Denied, TimedOut, UsageError
+from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeResult
-from hsmctl.host.rules.skipped_hosts import ConnectionLost, HostDown
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.probe_verdict import judge_probe
 from hsmctl.state.rules.note_values import StoredProbe
@@ -23,9 +22,9 @@ from hsmctl.state.rules.observation import Observation, Scope, Sighting, StoredF
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.state.rules.roster import LONGEST_REPLACEMENT, Roster
 
-_OWN_FAILURES = (ConnectionLost, Denied, TimedOut, UsageError)
-"""The errors that kept this machine from making a probe, and say nothing about the host's paths."""
-_TLS_FAILURES = (ProbeAnswer.OPEN_TLS_UNTRUSTED, ProbeAnswer.OPEN_TLS_TIMED_OUT, ProbeAnswer.OPEN_NO_TLS)
+_LASTING_ERRORS = (Denied, UsageError)
+"""The errors of this machine's key or settings. They keep it from every probe until somebody acts."""
+TLS_FAILURES = (ProbeAnswer.OPEN_TLS_UNTRUSTED, ProbeAnswer.OPEN_TLS_TIMED_OUT, ProbeAnswer.OPEN_NO_TLS)
 BY_CONNECTION = "cloudhsm-cli connected"
 """The stored `why` of a path that was not probed, but used by a successful connection."""
 
@@ -190,12 +189,12 @@ def probes_to_store(
     """
     earlier = {probe.subject: probe for probe in past_probes(stored_observations)}
     for pair, outcome in results:
-        if isinstance(outcome, Failed) and isinstance(outcome.error, HostDown):
-            continue  # no path was tested, and the host may be stopped on purpose
         probe = _past_probe(pair, outcome, now)
+        is_refused = isinstance(outcome, Failed) and isinstance(outcome.error, _LASTING_ERRORS)
+        if not (probe.answer or is_refused):
+            continue  # no path was tested
         if pair.target.port == PORTS[0] and _supersedes(probe, earlier.get(probe.subject)):
-            is_own = isinstance(outcome, Failed) and isinstance(outcome.error, _OWN_FAILURES)
-            yield probe.to_observation(Whose.OBSERVER if is_own else Whose.HOST)
+            yield probe.to_observation(Whose.OBSERVER if is_refused else Whose.HOST)
 
 
 def connections_to_store(client: str, addresses: Mapping[str, str], now: datetime) -> list[Observation]:
@@ -246,5 +245,5 @@ def _supersedes(probe: PastProbe, earlier: PastProbe | None) -> bool:
     if earlier is None or earlier.verdict is NetVerdict.REACHABLE or not earlier.answer:
         return True
     if probe.answer == ProbeAnswer.OPEN:  # TCP only
-        return earlier.answer not in _TLS_FAILURES
+        return earlier.answer not in TLS_FAILURES
     return bool(probe.answer)

@@ -365,9 +365,7 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
         *loss_findings(facts.open_problems, facts.cluster, facts.situation.roster, backups),
     ):
         yield _convert_finding(loss, loss.since)
-    for problem in host_problems(facts):
-        if problem.finding.subject.topic is Topic.CLIENT and not is_about_addresses(problem.finding):
-            yield _convert_sentence(problem, facts)
+    yield from judge_client_setups(facts)
     reported_identities: set[Hashable] = set()
     keys_without_details = []
     for problem in facts.open_problems:
@@ -398,6 +396,13 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
         names = [shortened(problem.finding.name) for problem in differing]
         says = f"{pluralize(len(names), 'more problem')} with keys: {list_names(names)}"
         yield replace(_convert_sentence(differing[0], facts), says=says, discriminator=None, stored=None)
+
+
+def judge_client_setups(facts: Facts) -> Iterator[Problem]:
+    """Yield the stored failures of the hosts' tests, except those about addresses and key availability."""
+    for problem in host_problems(facts):
+        if problem.finding.subject.topic is Topic.CLIENT and not is_about_addresses(problem.finding):
+            yield _convert_sentence(problem, facts)
 
 
 def _judge_earlier_copy(finding: SyncFinding, stored: OpenProblem, facts: Facts) -> Iterator[Problem]:

@@ -13,7 +13,7 @@ from hsmctl.base.fanout import fan_out
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.cluster.rules.host_tests import HostResults
 from hsmctl.connection import Service
-from hsmctl.host.rules.skipped_hosts import ConnectionLost, HostDown
+from hsmctl.host.rules.skipped_hosts import SessionFailure
 from hsmctl.state.rules.observation import StoredFinding
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.host_results import hosts_to_retry, retry_results
@@ -40,7 +40,7 @@ class HostRetries(Service):
             of_host = replace(evidence, host=host, connected=0, configured=entry.addresses if entry else None)
             try:
                 return retry_results(replace(of_host, connected=len(console.hsms())), "", open_findings)
-            except HostDown, ConnectionLost, TimedOut:
+            except SessionFailure, TimedOut:
                 raise
             except (Unreachable, DeviceError) as error:
                 why = f"{host} did not connect to the HSMs ({error.why or error})"

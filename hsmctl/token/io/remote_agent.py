@@ -173,7 +173,11 @@ class RemoteChannel:
     def read_exactly(self, count: int) -> bytes:
         """Return the next `count` bytes, never fewer."""
         while len(self._arrived) < count:
-            part = self._process.receive(self._deadline)
+            try:
+                part = self._process.receive(self._deadline)
+            except Unreachable:
+                self._host.retire()
+                raise
             if not part:
                 self._host.retire()
                 if part is None:

@@ -17,13 +17,15 @@ from hsmctl.base.command import begins_with_aws
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, pluralize
-from hsmctl.host.rules.probe import ProbeResult
+from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
 from hsmctl.net.links import Histories
 from hsmctl.net.rules.finding import FindingCode, NetFinding, NetVerdict, PairResult
 from hsmctl.net.rules.links import Link, LinkState
-from hsmctl.net.rules.past_probe import PastProbe
+from hsmctl.net.rules.past_probe import TLS_FAILURES, PastProbe
 from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine_verdicts, judge_probe
 from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.words.capitals import sentence
+from hsmctl.status.rules.client_faults import is_failed_connection
 from hsmctl.status.rules.facts import ClientReach
 from hsmctl.status.rules.problem import Problem
 
@@ -78,6 +80,8 @@ class Reachability:
     """The stored results of earlier probes, by client name and HSM."""
     hsm_problems: Mapping[str, Problem] = field(default_factory=dict)
     """The worst problem of each HSM's own state or health, by its id."""
+    client_problems: Mapping[str, Problem] = field(default_factory=dict)
+    """The worst problem that the last test of each host has found, by the client's name."""
     is_lab: bool = False
     """Whether the AWS CLI must be pointed at the lab before a fix is run."""
 
@@ -103,7 +107,24 @@ class Reachability:
         return sorted(client_paths, key=self._client_sort_key)
 
     def _client_sort_key(self, paths: PathsOfClient) -> tuple[int, int, str]:
-        return rank(self.mark(self.worst(paths))), -self.problem_count(paths), paths.name
+        worst = self.worst(paths)
+        problem = self.client_problem(worst)
+        marks = (self.mark(worst), problem.mark) if problem else (self.mark(worst),)
+        return min(map(rank, marks)), -self.problem_count(paths), paths.name
+
+    def client_problem(self, pair: PairResult) -> Problem | None:
+        """Return the fault of a path's first hop, unless it is only a failed connection that a path or HSM explains."""
+        problem = self.client_problems.get(self.client_name(pair))
+        if problem and is_failed_connection(problem):
+            own_paths = (path for path in self.pairs if path.client == pair.client)
+            if any(self.mark(path) is Mark.BAD or path.hsm in self.hsm_problems for path in own_paths):
+                return None
+        return problem
+
+    def lacks_tls_test(self, pair: PairResult) -> bool:
+        """Return whether the newest test of a path has only opened a connection."""
+        test = self.answer(pair) or self.past_test(pair)
+        return isinstance(test, ProbeResult | PastProbe) and test.answer == ProbeAnswer.OPEN
 
     def worst(self, paths: PathsOfClient) -> PairResult:
         """Return the path with the worst result; of equal ones, that to the HSM with the worst problem."""
@@ -185,6 +206,8 @@ class Reachability:
         `STATIC_DECIDES` means that the probe gave no result.
         """
         combined = self.combined_result(pair)
+        if self.lacks_tls_test(pair) and (failed := self.past_test(pair)) and failed.answer in TLS_FAILURES:
+            return min(pair.verdict.mark, failed.verdict.mark, key=rank)
         if combined and combined.agreement is not Agreement.STATIC_DECIDES:  # the probe got as far as the HSM
             return Mark.PROVED if combined.verdict is NetVerdict.REACHABLE else combined.verdict.mark
         if test := self.past_test(pair):
@@ -210,11 +233,16 @@ class Reachability:
         worst = self.worst(client_paths[0])
         mark = self.mark(worst)
         clients = {paths.name for paths in client_paths}
+        problem = self.client_problem(worst)
+        if problem and rank(problem.mark) < rank(mark):
+            path_note = "" if mark in _WORDS else " Its path is open."
+            return problem.mark, "client fault", sentence(problem.summary or problem.says) + path_note
         if mark not in _WORDS:
             client_words = _name_or_all(list(clients), "clients")
             hsm_words = _name_or_all(hsms, "HSMs")
             if mark is Mark.PROVED:
-                return mark, "reached", f"The test from {client_words} reached {hsm_words}"
+                tls_note = "; TLS was not tested" if any(map(self.lacks_tls_test, self.pairs)) else ""
+                return mark, "reached", f"The test from {client_words} reached {hsm_words}{tls_note}"
             return mark, "allowed", f"The AWS configuration lets {client_words} reach {hsm_words}"
         affected = {hsm for hsm, pair in client_paths[0].pairs.items() if self.mark(pair) is mark}
         zone = zones.get(worst.hsm)

@@ -61,7 +61,7 @@ def cause_title(reachability: Reachability, pair: PairResult) -> str:
     client = reachability.client_name(pair)
     if any(map(is_repair, reachability.causes(pair))):
         return f"Cause and fix for {client}"
-    if pair.primary or pair.hsm in reachability.hsm_problems:
+    if pair.primary or pair.hsm in reachability.hsm_problems or reachability.client_problem(pair):
         return f"Cause for {client}"
     return f"Notes on {client}"
 
@@ -89,15 +89,12 @@ def _height(blocks: Sequence[Block]) -> int:
 
 
 def _opening_blocks(reachability: Reachability, pair: PairResult, width: int) -> list[Block]:
-    """Return what comes before the network's own causes: links that must be named, or a fault of the HSM itself."""
+    """Return what comes before the network's own causes: links that must be named, or a fault at an end of the path."""
     blocks = [_labelled_lines("Links", reachability.due_link_advice(pair), TextRole.PLAIN, width)]
-    if pair.primary is None and (problem := reachability.hsm_problems.get(pair.hsm)):
-        blocks.append(
-            [
-                *_labelled_lines("Cause", sentence(problem.says), TextRole.STRONG, width),
-                *_fix_lines("Next", str(problem.next_step), width),
-            ]
-        )
+    hsm_problem = None if pair.primary else reachability.hsm_problems.get(pair.hsm)
+    for problem in filter(None, (reachability.client_problem(pair), hsm_problem)):
+        cause = _labelled_lines("Cause", sentence(problem.says), TextRole.STRONG, width)
+        blocks.append([*cause, *_fix_lines("Next", str(problem.next_step), width)])
     return blocks
 
 
@@ -201,7 +198,7 @@ def probe_words(reachability: Reachability, pair: PairResult) -> str:
     if not isinstance(probe, ProbeResult):
         return "could not test" if probe else "not tested"
     if reachability.mark(pair) is Mark.PROVED:
-        result_text = "connected"
+        result_text = "connected without TLS" if reachability.lacks_tls_test(pair) else "connected"
     else:
         result_text = probe.answer.replace("_", " ").replace("tls", "TLS")
     if probe.p50:

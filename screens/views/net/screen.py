@@ -62,6 +62,7 @@ from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sig
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.tinted import TintedDetail
 from hsmctl.screens.widgets.window import TextWindow
+from hsmctl.status.rules.client_faults import client_faults
 from hsmctl.status.rules.client_findings import last_probes
 from hsmctl.status.rules.problem import Cause, Problem
 
@@ -245,7 +246,9 @@ class NetScreen(ClusterBaseScreen):
         if pair and pair.primary:
             _, command = self._reachability.admission(pair)
             return Fix(command=command, title="Allow the host") if command else Fix.from_hint(pair.primary.fix)
-        problem = self._reachability.hsm_problems.get(pair.hsm) if pair else None
+        problem = (
+            (self._reachability.client_problem(pair) or self._reachability.hsm_problems.get(pair.hsm)) if pair else None
+        )
         problem = problem or self.problem
         if problem and problem.cause is not Cause.PATH:
             return problem.next_step
@@ -507,6 +510,11 @@ class NetScreen(ClusterBaseScreen):
             if problem := deciding_problem(hsm_health_subject(hsm_id), known_problems, NO_FINDING):
                 yield hsm_id, for_shell(problem, self.session.connection.context, self.cluster.cluster_id)
 
+    def _client_problems(self) -> dict[str, Problem]:
+        cluster_id = self.cluster.cluster_id
+        faults = client_faults(self.known_problems.problems, cluster_id)
+        return {name: for_shell(fault, self.session.connection.context, cluster_id) for name, fault in faults.items()}
+
     def on_resize(self) -> None:
         """Make the columns for the new width."""
         self._redraw_matrix()
@@ -519,7 +527,10 @@ class NetScreen(ClusterBaseScreen):
     def _redraw_matrix(self) -> None:
         """Show the result."""
         self._reachability = replace(
-            self._reachability, past_tests=self._past_tests(), hsm_problems=dict(self._hsm_problems())
+            self._reachability,
+            past_tests=self._past_tests(),
+            hsm_problems=dict(self._hsm_problems()),
+            client_problems=self._client_problems(),
         )
         self._verdict = None
         if self._reachability.pairs:

@@ -127,7 +127,9 @@ def add_client_vpn(document: Row, *, at_gateway: bool = False, vpc_id: str = "vp
     snapshot["ClientVpnEndpoints"] = [endpoint]
     snapshot["ClientVpnAuthorizationRules"] = {"cvpn-1": [to_hsms | {"AccessAll": True}]}
     snapshot["ClientVpnTargetNetworks"] = {"cvpn-1": [{"TargetNetworkId": name} for name in subnet_ids]}
-    snapshot["ClientVpnRoutes"] = {"cvpn-1": [to_hsms | {"TargetSubnet": name} for name in subnet_ids or [None]]}
+    snapshot["ClientVpnRoutes"] = {
+        "cvpn-1": [to_hsms | {"TargetSubnet": name, "RouteAction": "include"} for name in subnet_ids or [None]]
+    }
     if at_gateway:
         endpoint["TransitGatewayConfiguration"] = {"TransitGatewayId": "tgw-1"}
         _attach(snapshot, attachment("att-cvpn", "client-vpn", "cvpn-1"), USERS)

@@ -17,7 +17,7 @@ from hsmctl.base.errors import (
 )
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import NotServed, SkippedHost
-from hsmctl.host.rules.skipped_hosts import ConnectionLost, HostDown
+from hsmctl.host.rules.skipped_hosts import SessionFailure
 from hsmctl.state.rules.observation import Whose
 
 
@@ -28,7 +28,7 @@ def whose_access(error: HsmctlError) -> Whose:
 
 def whose_report(error: HsmctlError) -> Whose:
     """Return whose fault it is that cloudhsm-cli failed on a host that had answered and is set up for the cluster."""
-    if isinstance(error, Denied | TimedOut | HostDown | ConnectionLost):
+    if isinstance(error, Denied | TimedOut | SessionFailure):
         return whose_access(error)
     return Whose.HOST
 
