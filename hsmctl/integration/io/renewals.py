@@ -46,7 +46,12 @@ class ServiceRenewal:
             ignored |= {BreakKind.SUBJECT, BreakKind.END}
         if not self._keeps_old_issuers:  # it has one chain, in which each CA has one certificate
             ignored |= {BreakKind.ISSUED}
-        return [found for found in self._all_breaks() if found.kind not in ignored]
+        breaks = self._all_breaks()
+        return [
+            found
+            for found in breaks
+            if found.kind not in ignored or (found.kind is BreakKind.END and found.needs_override)
+        ]
 
     def kept_issuers(self, given_pem: str) -> list[str]:
         """Describe the issuers that will be sent although they are not among the given certificates."""

@@ -111,15 +111,16 @@ def issue_certificate(
     """Issue the certificate for a signing request (CSR) with a CA key in a cluster or token.
 
     The request gives the public key, the subject and the alternative names. A CA also keeps the limits of its request,
-    or else of its stored certificate, such as name constraints. The options decide the rest, and a warning names each
-    extension that was left out or changed. --for and the addresses can be repeated. The certificate never expires after
-    its CA, and it is recorded in the journal.
+    or else of its stored certificate, such as name constraints and policies. The options decide the rest, and a warning
+    names each extension that was left out or changed. A request that is not a server's needs --for, which can be
+    repeated. The certificate never expires after its CA, and it is recorded in the journal.
     """
     name = choice.key_name(key)
     ca_first = sorted(dict.fromkeys(purposes), key=lambda purpose: purpose != CertificateProfile.CA)
     profiles = tuple(map(CertificateProfile, ca_first)) or (CertificateProfile.SERVER,)
     order = CertificateOrder(
         purposes=profiles,
+        is_purpose_assumed=not purposes,
         days=days,
         subject=subject,
         hosts=hosts,

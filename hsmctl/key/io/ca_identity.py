@@ -8,17 +8,19 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from cryptography import x509
-from cryptography.x509.oid import ExtendedKeyUsageOID
+from cryptography.x509.oid import ExtendedKeyUsageOID, ExtensionOID
 
 from hsmctl.base.certificate_signatures import subject_of
 from hsmctl.base.shell_lines import shell_line
-from hsmctl.key.io.certificates import certified_key, extension, is_authority
+from hsmctl.key.io.certificates import certified_key, extension, is_authority, readable_extensions
 from hsmctl.key.io.chains import readable_certificates
 from hsmctl.key.io.continuity import acts_as_ca
 from hsmctl.key.io.subjects import subject_difference
 
 _LIMITS = (x509.NameConstraints, x509.ExtendedKeyUsage, x509.PolicyConstraints, x509.InhibitAnyPolicy)
 """The extensions that restrict what a CA can vouch for."""
+_POLICIES = (ExtensionOID.CERTIFICATE_POLICIES, ExtensionOID.POLICY_MAPPINGS)
+"""What a CA issues is valid only under its policies, and under constraints on them not at all without any."""
 type CaLimits = Mapping[x509.ObjectIdentifier, tuple[x509.ExtensionType, bool]]
 """Extensions by their OID, each with whether it is critical."""
 
@@ -26,7 +28,9 @@ type CaLimits = Mapping[x509.ObjectIdentifier, tuple[x509.ExtensionType, bool]]
 def _limits_in(source: x509.Certificate | x509.CertificateSigningRequest) -> CaLimits:
     """Return the limits of a CA's certificate or request. RFC 5280 makes all but the extended key usage critical."""
     values = filter(None, (extension(source, kind) for kind in _LIMITS))
-    return {value.oid: (value, not isinstance(value, x509.ExtendedKeyUsage)) for value in values}
+    limits = {value.oid: (value, not isinstance(value, x509.ExtendedKeyUsage)) for value in values}
+    policies = (found for found in readable_extensions(source) if found.oid in _POLICIES)
+    return limits | {found.oid: (found.value, found.critical) for found in policies}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,6 +72,12 @@ class CaIdentity:
         # The stored name also has its ASN.1 string types, which some verifiers compare.
         return cls(subject=earlier_subject, identifier=identifier, limits=_limits_in(earlier))
 
+    @property
+    def answers_ocsp(self) -> bool:
+        """Whether the key's CA certificate has OCSPSigning."""
+        present, _ = self.limits.get(x509.ExtendedKeyUsage.oid, (None, False))
+        return isinstance(present, x509.ExtendedKeyUsage) and ExtendedKeyUsageOID.OCSP_SIGNING in present
+
     def limits_for(self, request: x509.CertificateSigningRequest) -> CaLimits:
         """Return the limits of the CA's next certificate: those of its request, or else the present ones.
 
@@ -76,8 +86,7 @@ class CaIdentity:
         """
         requested = dict(_limits_in(request))
         oid = x509.ExtendedKeyUsage.oid
-        present, _ = self.limits.get(oid, (None, False))
-        if not (isinstance(present, x509.ExtendedKeyUsage) and ExtendedKeyUsageOID.OCSP_SIGNING in present):
+        if not self.answers_ocsp:
             requested.pop(oid, None)
             listed = extension(request, x509.ExtendedKeyUsage) or ()
             if purposes := [purpose for purpose in listed if purpose != ExtendedKeyUsageOID.OCSP_SIGNING]:

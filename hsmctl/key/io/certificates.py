@@ -5,6 +5,7 @@ key. The private key is never seen here. An *anchor* is the PEM certificate or c
 certificate.
 """
 
+from collections.abc import Iterable
 from datetime import datetime, timedelta
 
 from cryptography import x509
@@ -63,10 +64,17 @@ def extension[E: x509.ExtensionType](
     signed: x509.Certificate | x509.CertificateSigningRequest, kind: type[E]
 ) -> E | None:
     """Return the extension of type `kind`; None if it is missing or the extensions cannot be read."""
+    return next((found.value for found in readable_extensions(signed) if isinstance(found.value, kind)), None)
+
+
+def readable_extensions(
+    signed: x509.Certificate | x509.CertificateSigningRequest,
+) -> Iterable[x509.Extension[x509.ExtensionType]]:
+    """Return all extensions; none if they cannot be read."""
     try:
-        return signed.extensions.get_extension_for_class(kind).value
-    except ValueError, x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
-        return None
+        return signed.extensions
+    except ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
+        return ()
 
 
 def is_authority(signed: x509.Certificate | x509.CertificateSigningRequest) -> bool:

@@ -9,28 +9,30 @@ builds its chains: those on a token, or those that a server sends and its root.
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from enum import Enum, auto
 from typing import NamedTuple
 
 from cryptography import x509
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from cryptography.x509.oid import CertificatePoliciesOID, ExtendedKeyUsageOID, ExtensionOID, NameOID
 
 from hsmctl.base.certificate_signatures import identifier_mismatch, is_issued_by, issuer_of, subject_of
 from hsmctl.base.text_format import join_first_names, printable
 from hsmctl.change.rules.precondition import Precondition
 from hsmctl.key.io.alternative_names import name_text
-from hsmctl.key.io.certificates import extension, is_authority
+from hsmctl.key.io.certificates import extension, is_authority, readable_extensions
 from hsmctl.key.io.chains import CertificateChain, has_same_key, is_root, may_issue, paths_of, readable_certificates
 from hsmctl.key.io.constraints import HOST_NAME, constraint_violations
 from hsmctl.key.io.requested_extensions import PURPOSE_OIDS, names_of, usages_of
 from hsmctl.key.io.subjects import subject_difference
+from hsmctl.key.io.trust_store import trusted_certificates
 from hsmctl.key.rules.ca_keys import sounds_like_ca
 from hsmctl.key.rules.issuing import CertificateProfile
 
 type _Certificates = Sequence[x509.Certificate]
 type _Path = tuple[x509.Certificate, ...]
 type _Purpose = x509.ObjectIdentifier | None
+_SOON = timedelta(days=30)
 
 
 class BreakKind(Enum):
@@ -52,7 +54,7 @@ class Break(NamedTuple):
     kind: BreakKind
     says: str
     needs_override: bool = False
-    """Whether a name, a purpose or an issued certificate is certainly lost. The other breaks are only warnings."""
+    """Whether something that verifiers rely on is certainly lost. The other breaks are only warnings."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,7 +106,8 @@ class Continuity:
             yield from _leaf_breaks(old, new, purpose)
         if new.not_valid_after_utc.date() < old.not_valid_after_utc.date():
             dates = f"on {new.not_valid_after_utc:%Y-%m-%d} instead of {old.not_valid_after_utc:%Y-%m-%d}"
-            yield Break(BreakKind.END, f"the new certificate expires earlier than the old one, {dates}")
+            says = f"the new certificate expires earlier than the old one, {dates}"
+            yield Break(BreakKind.END, says, needs_override=new.not_valid_after_utc - self.now <= _SOON)
 
     def addition_breaks(self, new: x509.Certificate, old: x509.Certificate | None = None) -> Iterator[Break]:
         """Yield what the CAs of a new chain break by standing beside the earlier ones. `new` may replace `old`."""
@@ -124,12 +127,23 @@ class Continuity:
         `start` is the new certificate, or the CA that is about to issue it.
         """
         old_chain = CertificateChain.of(old, self.before, self.now)
-        if not old_chain.path[1:]:
-            return
         # Clients keep the old roots, whether or not the new chain comes with them.
         old_roots = list(filter(is_root, self.before))
-        if lost := self._lost_anchor(old_chain, start, old_roots):
+        if self._loses_trust(old, start):
+            says = f"this machine trusts the old chain, but not the new one: {self._end(start)}"
+            yield Break(BreakKind.ROOT, says, needs_override=True)
+        elif old_chain.path[1:] and (lost := self._lost_anchor(old_chain, start, old_roots)):
             yield Break(BreakKind.ROOT, f"clients that trust only {lost} may refuse the new chain: {self._end(start)}")
+
+    def _loses_trust(self, old: x509.Certificate, start: x509.Certificate) -> bool:
+        """Return whether this machine's trust store accepts the chain of `old`, and not that of `start`."""
+        issuers = {issuer_of(certificate) for certificate in (*self.before, *self.after)}
+        anchors = [anchor for anchor in readable_certificates(trusted_certificates()) if subject_of(anchor) in issuers]
+
+        def is_trusted(first: x509.Certificate, pool: _Certificates) -> bool:
+            return any(path[-1] in anchors for path in self._working_paths(first, [*anchors, *pool]))
+
+        return is_trusted(old, self.before) and not is_trusted(start, self.after)
 
     def _lost_anchor(self, old_chain: CertificateChain, start: x509.Certificate, roots: _Certificates) -> str:
         """Return the name of a CA that the old certificate led to, and that `start` does not; empty if none."""
@@ -208,6 +222,8 @@ def authority_breaks(old: x509.Certificate, new: x509.Certificate, known: _Certi
         yield Break(
             BreakKind.ISSUED, f"{victims} will not verify under its new certificate: {why}", needs_override=True
         )
+    elif why := _lost_policies(old, new):
+        yield Break(BreakKind.ISSUED, f"{victims} is not valid under its policy any more: {why}", needs_override=True)
     elif why := _likely_change(old, new, issued):
         says = f"{victims} may not verify under its new certificate: {why}"
         is_lost = _drops_listed_purpose(old, new) or bool(_lost_usage(old, new, "cRLSign"))
@@ -218,7 +234,7 @@ def self_signed_break(old: x509.Certificate) -> Break:
     """Return the break of a self-signed certificate in the place of one that a CA has issued."""
     issuer = printable(issuer_of(old).rfc4514_string())
     says = f"the new certificate is self-signed, so clients that trust only {issuer} will refuse it"
-    return Break(BreakKind.ROOT, says)
+    return Break(BreakKind.ROOT, says, needs_override=True)
 
 
 def name_breaks(old_names: Iterable[x509.GeneralName], names: Iterable[x509.GeneralName]) -> Iterator[Break]:
@@ -325,6 +341,20 @@ def _identity_change(old: x509.Certificate, new: x509.Certificate, issued: _Cert
     return next((f"it has another {field}, by which they name their issuer" for field in mismatches if field), "")
 
 
+def _lost_policies(old: x509.Certificate, new: x509.Certificate) -> str:
+    """Say which of a CA's policies its new certificate lacks, or that it lacks their mappings."""
+    old_oids, oids = (
+        [policy.policy_identifier for policy in extension(ca, x509.CertificatePolicies) or ()] for ca in (old, new)
+    )
+    if CertificatePoliciesOID.ANY_POLICY not in oids and (lost := [oid for oid in old_oids if oid not in oids]):
+        return f"the new certificate lacks the policy {names_of(lost)}"
+    return "the new certificate lacks its policy mappings" if _mappings(old) and not _mappings(new) else ""
+
+
+def _mappings(ca: x509.Certificate) -> list[x509.ExtensionType]:
+    return [found.value for found in readable_extensions(ca) if found.oid == ExtensionOID.POLICY_MAPPINGS]
+
+
 def _likely_change(old: x509.Certificate, new: x509.Certificate, issued: _Certificates) -> str:
     """Return a change that breaks some certificates, though the CA need not have issued any such."""
     # A root shows in its own certificate how it names itself in the others.
@@ -339,6 +369,8 @@ def _likely_change(old: x509.Certificate, new: x509.Certificate, issued: _Certif
         return f"its path length is {levels}, and was {'unlimited' if old_levels is None else old_levels}"
     if extension(new, x509.NameConstraints) not in (None, extension(old, x509.NameConstraints)):
         return "it has other name constraints"
+    if _mappings(old) and _mappings(old) != _mappings(new):
+        return "it has other policy mappings"
     return _lost_purposes(old, new, None) or _lost_usage(old, new, "cRLSign")
 
 

@@ -27,6 +27,7 @@ from hsmctl.key.io.constraints import constraint_violations
 from hsmctl.key.io.file_formats import Content, file_parts, wrong_content
 from hsmctl.key.io.ordered_extensions import ordered_extensions
 from hsmctl.key.io.public_keys import RSA_PSS_OID
+from hsmctl.key.io.request_purposes import check_limit_is_kept, check_purposes
 from hsmctl.key.io.requested_extensions import PURPOSE_OIDS, RequestComparison, purpose_options, requested_purposes
 from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.io.token_keys import key_on_token, signature_hash
@@ -50,6 +51,7 @@ class CheckedRequest:
         self._ordered_extensions = list(ordered_extensions(order))
         self._request = _read_request(data)
         _check_request(self._request)
+        check_purposes(self._request, order)
         if order.subject:
             self._subject = parse_subject(order.subject)
         else:
@@ -109,6 +111,8 @@ class CheckedRequest:
         )
         builder = builder.add_extension(x509.AuthorityKeyIdentifier(issuer_key_id.digest, None, None), critical=False)
         limits = identity.limits_for(self._request) if self._order.is_for_ca else {}
+        if self._order.is_for_ca and not identity.answers_ocsp:
+            check_limit_is_kept(self._request, self._order)
         ordered = {value.oid: (value, critical) for value, critical in self._extensions()}
         for value, critical in {**limits, **ordered}.values():
             builder = builder.add_extension(value, critical)

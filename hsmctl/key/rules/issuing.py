@@ -33,6 +33,8 @@ class CertificateOrder:
 
     purposes: tuple[CertificateProfile, ...] = (CertificateProfile.SERVER,)
     """Beside CA, the others limit what the new CA may issue."""
+    is_purpose_assumed: bool = False
+    """Whether the operator named no purpose. A request that excludes a server is then refused."""
     days: int | None = None
     """The validity in days; None for 365, or 1,825 for a CA."""
     subject: str = ""
