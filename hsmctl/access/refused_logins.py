@@ -17,7 +17,7 @@ class RefusedLogins(Service):
 
     def list_refused(self, team: Connection) -> tuple[RefusedLogin, ...]:
         """Return this machine's refused logins, oldest first, followed by the team's."""
-        refusals = self.connection.breaker.refused_logins()
+        refusals = (*self.connection.breaker.refused_logins(), *self.connection.breaker.unanswered_logins())
         if not isinstance(team.state, LocalState):
             # If S3 fails, this text becomes a warning and only this machine's records are returned.
             with team.state.bucket.optional("the failed logins of the team are unknown, and stay blocked"):

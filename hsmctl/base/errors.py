@@ -52,6 +52,8 @@ class HsmctlError(Exception):
     exit_code = ExitCode.UNKNOWN
     reason: str | None = None
     """A stable word by which scripts tell errors with one exit code apart."""
+    is_answer_lost = False
+    """Whether a session to a host failed while a request was on its way."""
     is_outage = False
     """Whether AWS did not answer for a cause that may pass: a lost connection, throttling or an error of its server."""
 

@@ -33,6 +33,7 @@ class LocalLogins:
     def forget(self, breaker: FileBreaker, cluster_id: str, login: Login) -> None:
         """Unblock a password that hsmctl has set, and stop reporting the user's other refused ones."""
         breaker.forget(cluster_id, login)
+        breaker.note_set(cluster_id, login)
         breaker.outdate_others(cluster_id, login)
 
     @contextmanager
@@ -45,7 +46,8 @@ class LocalLogins:
             replica: The HSM or token to log in to.
             deadline: The monotonic time until which to wait for other logins of the user.
         """
-        with breaker.gate(replica, login, deadline):
+        cluster = replica.cluster_id or replica.name
+        with breaker.gate(replica, login, deadline), breaker.counting(cluster, login, deadline):
             try:
                 yield
             except PinRefused:

@@ -34,8 +34,9 @@ from hsmctl.state.io.state_copy import StateCopy
 from hsmctl.state.local_logins import LOCKOUT_RISK, LocalLogins
 from hsmctl.state.rules.check_file import CHECKS
 from hsmctl.token.io.pin_breaker import FRESH_SECONDS, FileBreaker
+from hsmctl.token.io.unanswered_logins import is_answer, may_have_been_refused
 from hsmctl.token.login import Login, RefusedLogin
-from hsmctl.token.rules.login_advice import reset_command, unknown_refusal
+from hsmctl.token.rules.login_advice import MOST_UNANSWERED, reset_command, unanswered_error, unknown_refusal
 from hsmctl.token.rules.replica import Replica
 
 _FOLDER = f"{CHECKS}logins/"
@@ -74,6 +75,17 @@ class _SharedLogin:
     result: _Result = _Result.TRYING
     refused: Mapping[str, str] = field(default_factory=dict)
     """The refused values, each with the message of its refusal if hsmctl does not know that message."""
+    has_worked: bool = False
+    """Whether this version was accepted anywhere."""
+    unanswered: int = 0
+    """Until then, its logins in a row that got no answer. Each is counted by its announcement."""
+
+    def announced_after(self, last: _SharedLogin) -> _SharedLogin:
+        """Return the announcement of this login, with what the last record knows."""
+        is_same = last.version == self.version
+        has_worked = is_same and (last.has_worked or last.result is _Result.ACCEPTED)
+        unanswered = 0 if has_worked else 1 + (last.unanswered if is_same else 0)
+        return replace(self, refused=last.refused, has_worked=has_worked, unanswered=unanswered)
 
     @property
     def key(self) -> str:
@@ -105,7 +117,7 @@ class _SharedLogin:
     def accepted(self, *value_ids: str) -> _SharedLogin:
         """Return the record after a password has worked or was set, without the refusals that this ends."""
         refused = {value: message for value, message in self.refused.items() if value not in value_ids}
-        return replace(self, result=_Result.ACCEPTED, refused=refused)
+        return replace(self, result=_Result.ACCEPTED, refused=refused, has_worked=True, unanswered=0)
 
     def body(self) -> bytes:
         """Serialize the record.
@@ -153,14 +165,20 @@ class SharedLogins(LocalLogins):
             self._set_note(attempt, attempt.value_id(login), "")
         with breaker.gate(replica, login, deadline):
             has_worked = self._note(attempt, attempt.version) == _Result.ACCEPTED
-            announced, etag = self._take_turn(attempt, login, deadline, has_worked=has_worked)
+            is_known = breaker.knows_password(cluster, login)
+            announced, etag = self._take_turn(attempt, login, deadline, has_worked=has_worked, is_known=is_known)
             outcome = replace(announced, result=_Result.NO_ANSWER)
             try:
-                yield
+                with breaker.counting(cluster, login, deadline, has_worked_elsewhere=announced.has_worked):
+                    yield
                 outcome = announced.accepted() if login.is_admin else announced.accepted(_ANY_VALUE)
             except PinRefused as error:
                 etag = None
                 self._share_refusal(attempt, login, error.unknown_message)
+                raise
+            except HsmctlError as error:
+                if not may_have_been_refused(error):
+                    outcome = replace(outcome, unanswered=0 if is_answer(error) else max(0, outcome.unanswered - 1))
                 raise
             finally:
                 if etag:
@@ -202,11 +220,14 @@ class SharedLogins(LocalLogins):
                 cluster_or_token=record.cluster,
                 user=record.user,
                 replica=f"team: {record.source}",
+                is_unanswered=not record.refused,
                 at=self._clock.now() - age,
                 fingerprint="",
                 source=record.source,
-                is_outdated=record.result is not _Result.REFUSED and _ANY_VALUE not in record.refused,
-                unknown_message=list(record.refused.values())[-1],
+                is_outdated=record.result is not _Result.REFUSED
+                and _ANY_VALUE not in record.refused
+                and record.unanswered < MOST_UNANSWERED,
+                unknown_message=next(reversed(list(record.refused.values())), ""),
             )
             for record, age in self._records_with_refusals()
         ]
@@ -217,15 +238,15 @@ class SharedLogins(LocalLogins):
         self._update(record, lambda _: record)
 
     def _records_with_refusals(self) -> Iterator[tuple[_SharedLogin, timedelta]]:
-        """Yield each record that has a refused value, with its age."""
+        """Yield each record that blocks a value, with its age."""
         for batch in self._bucket.batches(list(self._bucket.versions(_FOLDER))):
             for stored in batch.values():
                 record = _parse(stored)
-                if record and record.refused:
+                if record and (record.refused or record.unanswered >= MOST_UNANSWERED):
                     yield record, stored.age
 
     def _take_turn(
-        self, attempt: _SharedLogin, login: Login, deadline: float, *, has_worked: bool
+        self, attempt: _SharedLogin, login: Login, deadline: float, *, has_worked: bool, is_known: bool
     ) -> tuple[_SharedLogin, str | None]:
         """Wait until no other machine is trying this source, then announce this login.
 
@@ -240,6 +261,7 @@ class SharedLogins(LocalLogins):
         Args:
             has_worked: Whether the source has worked on this machine. Another machine's login that hangs then takes
                 only half of the time, and a bucket that does not answer is asked only once.
+            is_known: Whether this machine knows that the password is right, so that unanswered logins do not block it.
         """
         half_time = (self._clock.monotonic() + deadline) / 2
         while True:
@@ -253,9 +275,11 @@ class SharedLogins(LocalLogins):
                     raise _blocked_error(last, login)
                 replaces = stored.version if stored else None
                 result = _current_result(stored, attempt)
+                announced = attempt.announced_after(last)
                 if result is _Result.ACCEPTED or (result and replaces == self._own_announcements.get(attempt.key)):
-                    return attempt, None
-                announced = replace(attempt, refused=last.refused)
+                    return announced, None
+                if result is None and announced.unanswered > MOST_UNANSWERED and not is_known:
+                    raise unanswered_error(login.user)
                 if result is None and (etag := self._put(announced, replaces)):
                     self._own_announcements[attempt.key] = etag
                     return announced, etag

@@ -39,5 +39,7 @@ class RefusedLogin:
     fingerprint."""
     is_outdated: bool = False
     """Whether another PIN of the user has been accepted or set since."""
+    is_unanswered: bool = False
+    """Whether it is blocked only because its logins got no answer."""
     unknown_message: str = ""
     """What the login failed with, if hsmctl does not know that message."""

@@ -21,7 +21,7 @@ from hsmctl.cli.table import Column
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View, list_view
 from hsmctl.token.login import RefusedLogin
-from hsmctl.token.rules.login_advice import unknown_refusal
+from hsmctl.token.rules.login_advice import unanswered_error, unknown_refusal
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,6 +46,8 @@ def status(session: Session) -> int:
     unexplained = {login.user: login.unknown_message for login in current if login.unknown_message}
     texts = (unknown_refusal(user, message) for user, message in unexplained.items())
     warnings = tuple(f"{what}: {why}; " + hint for what, why, hint in texts)
+    waiting = map(unanswered_error, dict.fromkeys(login.user for login in current if login.is_unanswered))
+    warnings += tuple(f"{error}; " + error.hint for error in waiting)
     return session.show_local(STATUS, _login_rows(current), warnings=warnings)
 
 

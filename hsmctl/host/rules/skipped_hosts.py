@@ -36,6 +36,8 @@ class NoShell(SessionFailure):
 class ConnectionLost(SessionFailure):
     """The session to a host ended or fell silent before its answer."""
 
+    is_answer_lost = True
+
 
 class WrongCa(Unreachable):
     """A client has the addresses of a cluster, but does not trust its CA."""

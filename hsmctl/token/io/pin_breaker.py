@@ -13,7 +13,7 @@ import os
 import secrets
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from functools import cached_property
@@ -29,6 +29,7 @@ from hsmctl.base.private_files import is_present, private_folder, set_aside, wri
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import instant
 from hsmctl.base.typed_json import StoredForm, read_member
+from hsmctl.token.io.unanswered_logins import UnansweredLogins
 from hsmctl.token.login import Login, RefusedLogin
 from hsmctl.token.rules.login_advice import unknown_refusal
 from hsmctl.token.rules.replica import Replica
@@ -82,6 +83,7 @@ class FileBreaker:
         self._clock = clock
         self._turn_seconds = turn
         self._accepted: dict[_LoginIdentity, float] = {}
+        self._unanswered = UnansweredLogins(folder / "locks", clock)
 
     @contextmanager
     def gate(self, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
@@ -110,6 +112,45 @@ class FileBreaker:
             self._note_accepted(attempt, login.password)
             self.outdate_others(cluster_or_token, login)
 
+    @contextmanager
+    def counting(
+        self, cluster_or_token: str, login: Login, deadline: float, *, has_worked_elsewhere: bool = False
+    ) -> Iterator[None]:
+        """Inside `gate`, count a login until it is answered, unless its password is typed or known to be right.
+
+        Raises Unreachable if too many in a row have had no answer.
+        """
+        if login.password.source is None or has_worked_elsewhere or self.knows_password(cluster_or_token, login):
+            yield
+            return
+        with ExitStack() as stack:
+            with _state_errors(self._path):
+                stack.enter_context(self._unanswered.counting(self._record_of(cluster_or_token, login), deadline))
+            yield
+
+    def knows_password(self, cluster_or_token: str, login: Login) -> bool:
+        """Return whether this password was accepted from this machine, or hsmctl has set it here."""
+        return bool(self.accepted_at(cluster_or_token, login)) or self._set_note(cluster_or_token, login).exists()
+
+    def _set_note(self, cluster_or_token: str, login: Login) -> Path:
+        attempt = _LoginIdentity(cluster_or_token, login.user, login.password.fingerprint(self._fingerprint_key))
+        return self._folder / "locks" / attempt.accepted.replace("accepted", "set", 1)
+
+    def _record_of(self, cluster_or_token: str, login: Login) -> RefusedLogin:
+        fingerprint = login.password.fingerprint(self._fingerprint_key)
+        return RefusedLogin(
+            cluster_or_token=cluster_or_token,
+            user=login.user,
+            fingerprint=fingerprint,
+            replica="",
+            at=self._clock.now(),
+        )
+
+    def unanswered_logins(self) -> list[RefusedLogin]:
+        """Return the passwords that wait because their logins got no answer."""
+        with _state_errors(self._path):
+            return self._unanswered.waiting()
+
     def refused_logins(self) -> tuple[RefusedLogin, ...]:
         """Return the refused logins, oldest first.
 
@@ -122,6 +163,8 @@ class FileBreaker:
     def reset(self, logins: Sequence[RefusedLogin]) -> None:
         """Forget these refusals: each PIN may be tried once more."""
         with self._files_lock():
+            for login in logins:
+                self._unanswered.clear(login)
             self._write(tuple(refusal for refusal in self.refused_logins() if refusal not in logins))
 
     def has_refused(self, cluster_id: str, login: Login) -> bool:
@@ -156,6 +199,13 @@ class FileBreaker:
         """Unblock a refused password, after hsmctl has set it as the user's password."""
         if refusals := self._refusals_of_pin(cluster_id, login):
             self.reset(refusals)
+
+    def note_set(self, cluster_id: str, login: Login) -> None:
+        """Note that hsmctl has set a password. A typed one gets no fingerprint, and is never counted."""
+        if login.password.source or login.password.is_generated:
+            with suppress(OSError, Unreachable, Denied, Conflict):  # it is then counted like any other
+                self._set_note(cluster_id, login).touch(0o600)
+                self._unanswered.clear(self._record_of(cluster_id, login))
 
     def outdate_others(self, cluster_or_token: str, login: Login) -> None:
         """Mark the user's other refused PINs as outdated, because `login` has the current one.
@@ -326,7 +376,7 @@ def _parse_marker(marker: Path) -> RefusedLogin:
 def _encode_refusal(login: RefusedLogin) -> dict[str, str]:
     """Convert a refusal to its row in the file, where `cluster_or_token` is called `realm`."""
     row = {**asdict(login), "at": login.at.isoformat()}
-    del row["source"], row["is_outdated"], row["unknown_message"]
+    del row["source"], row["is_outdated"], row["is_unanswered"], row["unknown_message"]
     return {"realm": row.pop("cluster_or_token"), **row}
 
 
