@@ -30,6 +30,7 @@ from hsmctl.access.user_signing_keys import (
     lost_access_results,
 )
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.asking import Asking, is_asking
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import AlreadyExists, Conflict, Denied, DeviceError, Partial, Unreachable, UsageError
 from hsmctl.base.marks import Mark
@@ -49,6 +50,7 @@ from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import normalize_key_place
 from hsmctl.host.rules.quorum import QuorumTopic, QuorumValues, registration_command, with_repair_options
 from hsmctl.host.rules.user import (
+    ENABLED,
     FULL,
     INCONSISTENT,
     KMS_USER,
@@ -243,6 +245,8 @@ class UserAccounts(AdminPlans):
         plan = self._plan(cluster, access, f"delete user {user.name}", steps, effects)
         plan = replace(plan, settings=self.use(UserSettings).settings_after_deletion(cluster, user.name))
         if user.may_own_keys:
+            if user.quorum == ENABLED and user.takes_password and user.healthy and is_asking(Asking.MISSED_KEY):
+                self.connection.logins.hold_for_deletion(cluster.cluster_id, user.name)
             plan = add_key_checks(plan, user.name, self.use(KeyListings).list(cluster, access.host), users)
         warnings = (*plan.warnings, *_single_admin_warnings(user, users))
         return replace(plan, warnings=warnings, checked_actions=(AccessAction.DELETE_USER,))

@@ -2,7 +2,7 @@
 
 CloudHSM refuses to delete a user who owns keys (user guide, cloudhsm_cli-user-delete). So owned keys become a failed
 precondition, as do keys whose quorum needs the user. Other keys that are shared with the user become a warning. If the
-user's keys could not be listed, the plan says so.
+user's keys could not be listed, the plan says so, and refuses if the user is an approver.
 """
 
 from collections.abc import Sequence
@@ -21,8 +21,8 @@ def add_key_checks(plan: Plan, user: str, listing: ClusterKeyListing, users: Seq
     """Return the plan with what is known about the keys that the user owns, and those that are shared with it.
 
     A crypto user sees only its own and its shared keys, so `listing` joins the listings of several users. If this user
-    was not listed and no owned key was seen, the plan only warns. Session keys, for which `key.token` is false, do not
-    count as owned.
+    was not listed and no owned key was seen, the plan only warns, unless it is an approver. Session keys, for which
+    `key.token` is false, do not count as owned.
     """
     scope = listing.scope
     owned = _names([key for key in listing.keys if user in key.owners and key.token])
@@ -48,10 +48,7 @@ def add_key_checks(plan: Plan, user: str, listing: ClusterKeyListing, users: Seq
             counts = "CloudWatch counts no unlisted key, but its counts lack the keys of the last minutes."
         warnings += (f"CloudHSM refuses the deletion if {user} owns keys, which is unknown: {unlisted.why}. {counts}",)
         if any(other.name == user and other.quorum == ENABLED for other in users):
-            warnings += (
-                f"{user} is an approver: a key that was not listed is locked for good if its quorum needs {user}; "
-                f"to have that checked, store the password of {user}",
-            )
+            preconditions += (_unlisted_approver(user, unlisted.why),)
     if shared:
         lost = f"{pluralize(len(shared), 'shared key')}: {list_names(_names(shared))}"
         warnings += (f"applications that log in as {user} lose {lost}",)
@@ -60,6 +57,18 @@ def add_key_checks(plan: Plan, user: str, listing: ClusterKeyListing, users: Seq
     if unknown := [key for key in shared if None in (key.manage_quorum, key.use_quorum) and key not in locked]:
         warnings += (f"the quorum of {list_names(_names(unknown))} is unknown, and may need the approval of {user}",)
     return replace(plan, preconditions=preconditions, warnings=warnings)
+
+
+def _unlisted_approver(user: str, why_unlisted: str) -> Precondition:
+    """Return the refusal for an approver whose keys only that user's own listing would show."""
+    return Precondition.breaking(
+        what=f"the keys that {user} approves were listed",
+        problem=f"{user} is an approver, and a key whose quorum needs {user} would be locked for good",
+        why=f"the keys of {user} were not listed: {why_unlisted}",
+        fix=f"run this at a terminal, and type the password of {user}; if that person has left, first set a new one: "
+        + Command("user change-password", user, cluster=SAME_CLUSTER),
+        harmed=(user,),
+    )
 
 
 def _lost_quorum(user: str, keys: Sequence[ReportedKey], users: Sequence[HsmUser]) -> Precondition:

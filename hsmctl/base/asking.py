@@ -24,7 +24,8 @@ class Asking(Flag):
     DELETION = auto()
     """A person is there to confirm the deletion of an HSM. It asks for `user` and `crypto_users`."""
     MISSED_KEY = auto()
-    """Somebody may be at the terminal. The deletion of an HSM that has missed a key asks for every owner."""
+    """Somebody may be at the terminal. Deleting an HSM that has missed a key asks for every owner, and deleting an
+    approver for that user."""
 
 
 _OCCASIONS: ContextVar[Asking] = ContextVar("occasions", default=Asking.NOTHING)

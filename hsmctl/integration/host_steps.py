@@ -435,6 +435,8 @@ class WriteFiles(_HostStep):
         edits = LocalEdits(integration, change.before, after, host_files)
         required(*NO_EDIT_LOST, [edits.finding()]).check()
         old_parts = own_parts(change.before, host_files)
+        if copies := edits.copies():
+            files.write(copies)
         files.write(file_changes(integration.name, old_parts, edits.merge_into(parts), host_files))
         guarded.run_commands(key_store_commands(after) if after else ())
 

@@ -1,7 +1,7 @@
 """Guards the keys, crypto users, clusters and backups that a service needs against other plans.
 
-A plan that deletes or renames a service's key, unshares it from the service's user, or deletes that user, is refused.
-Any other change of them gets a warning, as does disabling the key, whose purpose is to end its use.
+A plan that deletes or renames a service's key, turns off its use, unshares it from the service's user, or deletes that
+user, is refused. Any other change gets a warning, as does disabling the key, whose purpose is to end its use.
 
 The services are integrations, and are known from the journal, so that no client host has to be contacted. The
 `integration` commands write the three kinds of journal record below with `journal_fields`, and `guard_services`
@@ -21,7 +21,7 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction
 from hsmctl.integration.rules.integration import Integration, Product
 from hsmctl.integration.rules.oracle import DATA_LOSS, MASTER_KEY
-from hsmctl.key.rules.change_steps import KeyAction, StepKeyName, TokenInputs, attributes_of_inputs
+from hsmctl.key.rules.change_steps import ChangeInputs, KeyAction, StepKeyName, TokenInputs, attributes_of_inputs
 from hsmctl.key.rules.share_checks import ShareInputs
 from hsmctl.token.rules.key import ObjectClass, text
 from hsmctl.token.rules.key_record import key_of_inputs
@@ -32,6 +32,7 @@ REMOVED = "integration-removed"
 MASTER_KEY_SEEN = "master-key-seen"
 """The kind of the journal record that an inspection has found a new master key of an Oracle database."""
 _KEY_ACTIONS = (KeyAction.DELETE_KEY, KeyAction.CHANGE_KEY)
+_USES_OF_SERVICES = ("sign", "decrypt", "encrypt")
 _RISKY_ACTIONS = (
     *_KEY_ACTIONS,
     KeyAction.UNSHARE_KEY,
@@ -86,14 +87,20 @@ def _is_lasting_break(plan: Plan, step: Step, record: _Record | None) -> bool:
     """
     if step.action in (AccessAction.DELETE_USER, KeyAction.UNSHARE_KEY):
         return True
-    renames = step.action == KeyAction.CHANGE_KEY and not {"label", "id"}.isdisjoint(attributes_of_inputs(step.inputs))
-    if not (renames or step.action == KeyAction.DELETE_KEY):
+    if not (step.action == KeyAction.DELETE_KEY or (step.action == KeyAction.CHANGE_KEY and _ends_use(step))):
         return False
     if key_of_inputs(step.inputs).identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.SECRET):
         return False
     if record is None:
         return True
     return (plan.cluster_id or TokenInputs.at(step.inputs).name) == (record.get("cluster_id") or record.get("token"))
+
+
+def _ends_use(step: Step) -> bool:
+    """Return whether a change renames a key, or turns off a use that services need and is no `key disable`."""
+    attributes = attributes_of_inputs(step.inputs)
+    turns_off_use = any(attributes.get(use) is False for use in _USES_OF_SERVICES)
+    return not {"label", "id"}.isdisjoint(attributes) or (turns_off_use and not ChangeInputs.of(step.inputs).why)
 
 
 def _refusal(says: str, step: Step, record: _Record | None) -> Precondition:
@@ -137,7 +144,7 @@ def _dependencies(plan: Plan, step: Step, integrations: Iterable[_Record]) -> It
     for record in integrations:
         if dependency := _describe_dependency(plan, step, record):
             loses_data = record.get("product") == Product.ORACLE and step.action != AccessAction.CHANGE_PASSWORD
-            says = f"the integration {record.get('integration')} {dependency}"
+            says = f"the integration {record.get('integration')} " + dependency
             yield f"{says}: {DATA_LOSS}" if loses_data else says, record
 
 
@@ -172,5 +179,7 @@ def _describe_dependency(plan: Plan, step: Step, record: _Record) -> str:
     if user.lower() != str(record.get("user")).lower():
         return ""
     if step.action == AccessAction.CHANGE_PASSWORD:
-        return f"logs in as {user}, and can lock this user until it has the new password"
+        name, _, host = str(record.get("integration")).partition(" on ")
+        update = Command("integration apply", name, cluster=None, options={"--host": host})
+        return f"logs in as {user}, and can lock this user until it has the new password; run at once: " + update
     return f"uses the keys of {user}"

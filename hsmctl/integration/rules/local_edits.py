@@ -8,6 +8,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from difflib import SequenceMatcher
+from hashlib import sha256
+from pathlib import PurePosixPath
 
 from hsmctl.base.findings import Finding
 from hsmctl.base.text_format import list_names
@@ -79,13 +81,28 @@ class LocalEdits:
             if edit.overrides_site and edit.merged:
                 yield f"this keeps {edit}, and does not restore hsmctl's own lines there"
             elif not (edit.overrides_site or edit.merged):
-                yield f"this deletes {edit}, which hsmctl did not write"
+                copy_note = f"; a copy is kept in {self._copy_of(edit).path}" if self.after else ""
+                yield f"this deletes {edit}, which hsmctl did not write{copy_note}"
         for part in own_parts(self.before, self.host_files):
             text = self.host_files.get(part.path, HostFile()).content
             if part.path.endswith(".crt") and text not in ("", part.content):
                 yield f"this discards the certificates that somebody put into {part.path}; --cert FILE installs them"
             elif part.path.endswith("environment") and (names := _edited_variables(part.content, text)):
                 yield f"this discards what somebody set for {list_names(names)} in {part.path}"
+
+    def copies(self) -> dict[str, OwnFile]:
+        """Return a copy, by its path, of each file or block whose edits an update deletes."""
+        lost = (edit for edit in self._edits() if self.after and not (edit.overrides_site or edit.merged))
+        return {copy.path: copy for copy in map(self._copy_of, lost)}
+
+    def _copy_of(self, edit: LocalEdit) -> OwnFile:
+        """Only root may read it, and its name is one that no server includes."""
+        parts = {
+            part.path: part for version in (self.before, self.after) for part in own_parts(version, self.host_files)
+        }
+        text = "".join(self._installed_lines(parts[edit.path]).values())
+        name = f"{PurePosixPath(edit.path).name}.edited-{sha256(text.encode(errors='surrogateescape')).hexdigest()[:8]}"
+        return OwnFile(path=self.integration.path(name), topic="edited lines", content=text, mode=0o600)
 
     def added_variables(self) -> list[str]:
         """Return the variables in the file `environment` that hsmctl has not written, and will not write."""

@@ -20,7 +20,7 @@ from functools import partial
 from typing import ClassVar, override
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, DeviceError, NotFound, Partial
+from hsmctl.base.errors import Conflict, Denied, DeviceError, NotFound, Partial, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait
 from hsmctl.base.time_limit import seconds_left
@@ -32,6 +32,7 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
+from hsmctl.host.rules.quorum import approvals
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.copying.restricted_copy import check_copy, create_copy
 from hsmctl.key.creating.excess_rights import reject_new_key
@@ -44,6 +45,7 @@ from hsmctl.key.creating.labels import (
 from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.key.creating.wait_step import replication_check
 from hsmctl.key.finding.chain_warnings import copy_warnings
+from hsmctl.key.finding.cli_reports import ClusterKeys, advise_cli_approval
 from hsmctl.key.finding.public_keys import public_key_of
 from hsmctl.key.finding.stored_chains import StoredChains, certificates_of
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
@@ -223,9 +225,30 @@ class KeyCopy(Service):
                 *label_checks,
                 *(refusal for refusals in losses.values() for refusal in refusals),
                 *uncompared,
+                *(self._quorum_checks(source, missing) if dry_run else ()),
             ),
             warnings=tuple(_not_copied_warnings(objects, source_content.keys, target_content.keys, source, target)),
         )
+
+    def _quorum_checks(self, source: CopyEnd, objects: Sequence[Key]) -> Iterator[Precondition]:
+        """Refuse the keys whose wrapping needs approvals. That costs a session, and a real copy is told by the HSM."""
+        wrapped = [key for key in objects if key.identity.object_class in (ObjectClass.PRIVATE, ObjectClass.SECRET)]
+        if not (wrapped and source.replica.cluster_id and self.connection.host_names(source.replica.cluster_id)):
+            return
+        try:
+            reports = self.use(ClusterKeys).reports(source.replica, wrapped, seconds_left())
+        except (Conflict, Unreachable) as error:
+            yield Precondition(what="no key needs approvals", holds=True, unknown=True, why=str(error))
+            return
+        for key, report in zip(wrapped, reports, strict=True):
+            if report and approvals(report.manage_quorum or 0):
+                yield Precondition(
+                    what=f"{key.title} can be wrapped without approvals",
+                    problem=f"{key.title} has a quorum",
+                    holds=False,
+                    why=f"wrapping it needs {report.manage_quorum} approvals, which PKCS#11 cannot pass",
+                    fix=advise_cli_approval(report),
+                )
 
     def _read_constraints(self, end: CopyEnd, objects: Sequence[Key]) -> list[Constraints]:
         def read(_: Replica, token: Token) -> list[Constraints]:
