@@ -5,6 +5,8 @@ AWS writes "because no KIND allows" for a missing permission, and "with an expli
 mended by attaching one of hsmctl's policies.
 """
 
+import re
+
 _CONTROL_POLICY = "service control policy"
 _DENY_STATEMENT = "Deny statement"
 _EXPLICIT = "explicit deny"
@@ -22,6 +24,17 @@ _HINTS_BY_POLICY = {
 def names_control_policy(message: str) -> bool:
     """Return whether AWS blames a denial on a service control policy, which no policy in the account can override."""
     return overriding_policy(message) == _CONTROL_POLICY
+
+
+def named_action(message: str) -> str:
+    """Return the action that AWS says was denied; empty if it names none."""
+    match = re.search(r"not authorized to perform:? ([\w-]+:\w+)", message)
+    return match[1] if match else ""
+
+
+def is_denial(message: str) -> bool:
+    """Return whether the text of a failed read, of which nothing else is kept, tells of a denial."""
+    return bool(re.search("denied|not authorized|unauthorized", message, re.IGNORECASE))
 
 
 def overriding_policy(message: str) -> str:

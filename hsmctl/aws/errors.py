@@ -11,7 +11,7 @@ from traceback import walk_tb
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.connection_errors import proxy_error
-from hsmctl.aws.denials import denial_hint, overriding_policy
+from hsmctl.aws.denials import denial_hint, named_action, overriding_policy
 from hsmctl.aws.foreign_answers import not_from_aws
 from hsmctl.base.aws_profiles import invalid_aws_file
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, LiteralAwsCommand, ShellCommand, join_text
@@ -195,9 +195,19 @@ def _missing_crt() -> UsageError:
     )
 
 
-def _iam_hint(action: str) -> str:
+def step_after(error: HsmctlError, if_not_allowed: str) -> str:
+    """Return the step that can end an error; `if_not_allowed` is the one if IAM lacks the called action."""
+    if isinstance(error, IamDenial) and named_action(error.why) in error.what:
+        return denial_hint(error.why, if_not_allowed)
+    return error.hint
+
+
+def _iam_hint(action: str, why: str) -> str:
+    """Advise allowing the action that AWS names, which can be one that the service calls for hsmctl."""
     from hsmctl.aws.iam_policy import roles_allowing  # slow to import
 
+    if named_action(why).lower() not in action.lower():
+        return f"allow {named_action(why)} in IAM, which {action} needs here, or ask the account's administrator to"
     roles = [role.value for role in roles_allowing(action)] or [Blank("POLICY")]
     policies = join_text(" or ", (Command("iam policy", role, cluster=None) for role in roles))
     return f"allow {action} in IAM, or ask the account's administrator to; for the whole policy: " + policies
@@ -211,7 +221,7 @@ def convert_client_error(action: str, error: ClientError, renewal: str) -> Hsmct
     if code in DENIED and (policy := overriding_policy(why)):
         return IamDenial(f"{action} denied by a {policy}", why, denial_hint(f"{action}: {why}", ""))
     if code in DENIED:
-        return IamDenial(f"{action} denied", why, _iam_hint(action))
+        return IamDenial(f"{action} denied", why, _iam_hint(action, why))
     may_be_clock = code in (EXPIRED_OR_SKEWED, "AuthFailure")
     if code in _SKEWED or (may_be_clock and _clock_differs(error)) or why.startswith(_SKEWED_TEXTS):
         return Denied("the clock of this machine is wrong", why, "set the clock, then try again: timedatectl status")

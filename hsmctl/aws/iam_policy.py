@@ -227,6 +227,7 @@ def _auditor_policy(scope: PolicyScope) -> tuple[IamStatement, ...]:
                 "cloudtrail:GetEventSelectors",
                 "cloudtrail:GetTrailStatus",
                 "cloudwatch:DescribeAlarms",
+                "cloudwatch:ListAlarmMuteRules",
                 "ec2:DescribeFlowLogs",
                 "ec2:DescribeVpcEndpoints",
                 "events:ListRules",

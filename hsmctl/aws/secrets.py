@@ -138,11 +138,19 @@ class AwsPassword:
             self.replace(secret)
         elif self._is_parameter:
             self._call("PutParameter", Name=self._name_to_write(), Value=value, Type="SecureString", Overwrite=False)
-        # A secret cannot be created by its ARN, and `_call` returns None if CreateSecret finds the name taken.
-        elif self._name.startswith("arn:") or not self._call("CreateSecret", Name=self._name, SecretString=value):
+        elif not self._create_secret(value):
             self.check_free()
             if not self._call("PutSecretValue", SecretId=self._name, SecretString=value):
                 raise Conflict(self.says, "it does not exist", "create it first, or give its name instead of an ARN")
+
+    def _create_secret(self, value: str) -> bool:
+        """Create the secret, unless it exists. An organization can deny creating one, and have it prepared."""
+        if self._name.startswith("arn:"):  # a secret cannot be created by its ARN
+            return False
+        with suppress(Denied):  # a role may be allowed only to create it
+            if self.exists():
+                return False
+        return bool(self._call("CreateSecret", Name=self._name, SecretString=value))
 
     def pending(self) -> AwsPassword:
         """Return the location of the user's next password, which is kept there until the HSMs have it."""

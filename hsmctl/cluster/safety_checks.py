@@ -241,7 +241,7 @@ class SafetyChecks(Service):
         checks: Mapping[SafetyCheck, Callable[[], Precondition]] = {
             SafetyCheck.SETTLED: lambda: safety_checks.settled(cluster),
             SafetyCheck.KEY_STORE: lambda: safety_checks.no_key_store(
-                cluster, removal, _outcome(self.connection.key_stores.all)
+                cluster, removal, lambda: _outcome(self.connection.key_stores.all)
             ),
             SafetyCheck.COUNTS: lambda: safety_checks.equal_counts(active_ids, samples, self.clock.now()),
             SafetyCheck.SIZE: lambda: safety_checks.enough_left(cluster, removal),

@@ -9,6 +9,7 @@ So `check_first_failure` keeps it, and the old address, until a later command or
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from http import HTTPStatus
 from typing import TYPE_CHECKING
@@ -47,9 +48,23 @@ class HsmZones(Service):
 
     def doubts(self, cluster: Cluster) -> ZoneDoubts:
         """Return the zones of an existing or planned cluster that will probably get no HSM."""
-        return zone_doubts(
-            cluster, self.unlisted_zones(cluster.subnets), self.connection.operations.current(), self.clock.now()
+        operations = self.connection.operations.current()
+        doubts = zone_doubts(cluster, self.unlisted_zones(cluster.subnets), operations, self.clock.now())
+        full = {zone: f"AWS has no free address in the subnet of {zone}" for zone in self._full_zones(cluster)}
+        return replace(
+            doubts, reasons={**{zone: why for zone, why in doubts.reasons.items() if zone not in full}, **full}
         )
+
+    def _full_zones(self, cluster: Cluster) -> list[str]:
+        """Return the zones whose subnet has no free address; none if EC2 does not tell."""
+        subnet_ids = tuple(sorted(cluster.subnets.values()))
+
+        def read() -> list[str]:
+            with suppress(HsmctlError):
+                return [subnet.zone for subnet in self.use(AwsClusterPlacement).subnets(subnet_ids) if subnet.free == 0]
+            return []
+
+        return self.account.read_once(("full subnets", *subnet_ids), read) if subnet_ids else []
 
     def choice(self, cluster: Cluster) -> ZoneChoice:
         """Return what decides where the cluster grows. A zone is avoided if no client with a `source` reaches it.

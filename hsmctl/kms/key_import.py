@@ -121,8 +121,10 @@ class KmsImport(Service):
         if (target.origin, target.spec) != (KmsOrigin.IMPORTED, key_spec(source.key)):
             why = f"it is {target.spec} with origin {target.origin}, not {key_spec(source.key)} with origin EXTERNAL"
             raise Conflict(f"cannot import into {target.name}", why, "omit --into to create a KMS key")
-        check_state(target, "import into", KmsKeyState.PENDING_IMPORT, KmsKeyState.ENABLED)
+        check_state(target, "import into", KmsKeyState.PENDING_IMPORT, KmsKeyState.ENABLED, KmsKeyState.DISABLED)
         steps = _import_steps(source, expires, target.arn, next(iter(target.aliases), ""))
+        if target.state == KmsKeyState.DISABLED:  # it shows no public key, and KMS accepts only its earlier material
+            steps = steps[:1]
         return self._build_plan(source, target.name, target.key_id, steps, expires)
 
     def _build_plan(

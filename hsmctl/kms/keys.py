@@ -28,7 +28,7 @@ from hsmctl.connection import Service
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules.actions import KmsAction
-from hsmctl.kms.rules.key import KmsKey, KmsKeyInputs, KmsKeyState, KmsOrigin, NewKmsKey
+from hsmctl.kms.rules.key import BEING_DELETED, KmsKey, KmsKeyInputs, KmsKeyState, KmsOrigin, NewKmsKey
 from hsmctl.kms.rules.preflight import hsms_in_zones
 from hsmctl.kms.rules.store import CONNECTED, has_state
 from hsmctl.kms.rules.usage import check_not_recently_used
@@ -109,7 +109,7 @@ class KmsKeys(Service):
 
     def delete(self, key: KmsKey, days: int) -> Plan:
         """Plan to schedule the deletion of a disabled, unused key after a waiting period of this many days."""
-        check_state(key, "delete", *(state for state in KmsKeyState if state is not KmsKeyState.PENDING_DELETION))
+        check_state(key, "delete", *(state for state in KmsKeyState if state not in BEING_DELETED))
         preconditions = (
             _check_unusable(key),
             check_not_recently_used(key, self.use(KmsKeyReader).last_use(key), self.clock.now()),
@@ -126,7 +126,7 @@ class KmsKeys(Service):
 
     def undelete(self, key: KmsKey) -> Plan:
         """Plan to cancel the scheduled deletion of a key."""
-        check_state(key, "undelete", KmsKeyState.PENDING_DELETION)
+        check_state(key, "undelete", *BEING_DELETED)
         step = UndeleteKey().step(f"cancel the deletion of {key.name}")
         return self._single_step_plan(
             key, step, "the key stays disabled: " + Command("kms key enable", key.name, cluster=None)
@@ -196,7 +196,7 @@ class KmsKeyStep(Action[KmsKeys]):
     def _is_deleted(self, results: StepResults) -> bool:
         """Return whether the key is gone or pending deletion."""
         key = self.service.kms.describe(self._key_id(results))
-        return key is None or key.state == KmsKeyState.PENDING_DELETION
+        return key is None or key.state in BEING_DELETED
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -390,7 +390,7 @@ def _check_unusable(key: KmsKey) -> Precondition:
 
 def _next_command(key: KmsKey) -> Command:
     """Return the command to suggest when the key's state does not allow a change."""
-    if key.state == KmsKeyState.PENDING_DELETION:
+    if key.state in BEING_DELETED:
         return Command("kms key undelete", key.name, cluster=None)
     if key.state == KmsKeyState.PENDING_IMPORT:
         options = {"--from": Blank("KEY"), "--into": key.name, "--expires": Blank("WHEN")}

@@ -14,8 +14,9 @@ from typing import Any
 from hsmctl.access.client_checks import ClientChecks
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.aws.denials import names_control_policy
+from hsmctl.aws.errors import step_after
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.settings import ContextKind
@@ -66,6 +67,7 @@ from hsmctl.posture.rules.judge import (
     waiver_warnings,
     worst_first,
 )
+from hsmctl.posture.rules.records import AUDITOR_POLICY
 from hsmctl.posture.rules.rule import KEY_COVERAGE
 from hsmctl.posture.rules.snapshot import FACTS, PostureSnapshot, snapshot_of
 from hsmctl.state.recall import recall_if_readable
@@ -393,7 +395,7 @@ class PostureChecks(Service):
         home_region = self.account.region
         other_regions = [region for region in self.aws.regions() if region != home_region]
         copies: list[Backup] = []
-        unread: dict[str, str] = {}
+        unread: dict[str, HsmctlError] = {}
         read_regions = list[str]()
         denied = list[str]()
         for region, outcome in fan_out(
@@ -408,11 +410,16 @@ class PostureChecks(Service):
             elif isinstance(outcome.error, Denied) and names_control_policy(outcome.error.why):
                 denied.append(region)
             else:
-                unread[region] = str(outcome.error)
+                unread[region] = outcome.error
         drills = self.use(Backups).drills()
         failed = tuple(backup for backup in copies if failure_of_backup(backup, drills))
         return BackupCopies(
-            copies=tuple(copies), unread=unread, regions=tuple(read_regions), denied=tuple(denied), failed=failed
+            copies=tuple(copies),
+            unread={region: str(error) for region, error in unread.items()},
+            unread_fix=next((step_after(error, AUDITOR_POLICY) for error in unread.values()), ""),
+            regions=tuple(read_regions),
+            denied=tuple(denied),
+            failed=failed,
         )
 
     def _network_access(self, cluster: Cluster) -> NetworkAccess:

@@ -9,8 +9,8 @@ the advice in `fix`. `result` is the sentence with the verdict.
 """
 
 import secrets
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -18,9 +18,10 @@ from typing import override
 
 from hsmctl.access.mtls_guard import MtlsGuard
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
+from hsmctl.aws.errors import IamDenial
 from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait, outlast_outage, poll_until
 from hsmctl.base.settings.hints import SET_PRICE
 from hsmctl.base.text_format import elapsed_text, instant, pluralize
@@ -95,9 +96,16 @@ class DrillOptions:
     """The file with the public key that must have signed the manifest."""
     client: str | None = None
     subnet: str | None = None
+    tags: Mapping[str, str] = field(default_factory=dict)
+    """Further tags of the temporary cluster. It gets none of the source's, which other programs may act on."""
     asks_passwords: bool = False
     """Whether passwords that are not stored are asked for during planning. No prompt may wait later, while an HSM is
     being billed."""
+
+    def __post_init__(self) -> None:
+        for name in self.tags:
+            if name == "Name" or name.startswith("hsmctl:"):
+                raise UsageError(f"tag {name}", "hsmctl sets it, to recognize the temporary cluster", "leave it out")
 
 
 class Drills(Service):
@@ -133,7 +141,7 @@ class Drills(Service):
         signed_manifest = self._load_manifest(backup, options)
         source_cluster = next((candidate for candidate in clusters if candidate.cluster_id == source_id), None)
         subnet = self._choose_subnet(options.subnet, source_cluster)
-        restore_plan = self._plan_restore(backup, subnet, drill_id)
+        restore_plan = self._plan_restore(backup, subnet, drill_id, options.tags)
         source_security_group = (
             source_cluster.security_group if source_cluster and source_cluster.vpc_id == subnet.vpc_id else ""
         )
@@ -249,20 +257,21 @@ class Drills(Service):
         cluster_subnets = (
             (*(hsm.subnet_id for hsm in cluster.active_hsms), *cluster.subnets.values()) if cluster else ()
         )
-        subnet_id = next(filter(None, (wanted, *cluster_subnets, *self.context.subnets.values())), "")
-        for subnet in self.use(AwsClusterPlacement).subnets([subnet_id]) if subnet_id else ():
-            return subnet
+        subnet_ids = [wanted] if wanted else list(filter(None, cluster_subnets or self.context.subnets.values()))
+        subnet_id = next(iter(subnet_ids), "")
+        if subnets := self.use(AwsClusterPlacement).subnets(list(dict.fromkeys(subnet_ids))) if subnet_ids else ():
+            return min(subnets, key=lambda subnet: (subnet.free == 0, subnet_ids.index(subnet.subnet_id)))
         why = f"{subnet_id or 'the cluster of the backup'} is not in {self.plane.region}"
         raise Conflict("no subnet for the temporary cluster", why, "--subnet ID")
 
-    def _plan_restore(self, backup: Backup, subnet: ClusterSubnet, drill_id: str) -> Plan:
+    def _plan_restore(self, backup: Backup, subnet: ClusterSubnet, drill_id: str, tags: Mapping[str, str]) -> Plan:
         """Plan `cluster create --from-backup`. With one subnet, no KMS key store can ever use the cluster."""
         new = NewCluster(
             subnets=(subnet.subnet_id,),
             hsm_type=HSM_TYPE,
             mode="",
             retention_days=min(RETENTION_DAYS),
-            tags={"Name": "hsmctl-drill", TAG: drill_id, SOURCE_TAG: origin(backup)},
+            tags={**tags, "Name": "hsmctl-drill", TAG: drill_id, SOURCE_TAG: origin(backup)},
             backup=backup.backup_id,
         )
         return self.use(Clusters).plan_create(new, {SafetyCheck.ZONES: "temporary"})
@@ -355,7 +364,11 @@ class CreateTemporaryCluster(CreateCluster):
 
     @override
     def run(self, results: StepResults) -> Wait[StepResults]:
-        created = yield from super().run(results)
+        try:
+            created = yield from super().run(results)
+        except IamDenial as error:
+            error.hint += "; if a policy demands a tag, abandon the operation and run it again with --tag NAME=VALUE"
+            raise
         return {TEMPORARY: created["cluster_id"]}
 
     @override

@@ -20,7 +20,7 @@ from hsmctl.app.setup.dialog import ALL, MOST_LISTED, SetupQuestion
 from hsmctl.app.setup.draft import Draft, SetupInterview, title
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import own_section
-from hsmctl.aws.denials import denial_hint
+from hsmctl.aws.denials import denial_hint, is_denial
 from hsmctl.base.command import Blank, Command, join_text
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Unreachable, UsageError, file_errors
 from hsmctl.base.marks import Mark
@@ -147,7 +147,9 @@ class HostSetup:
         except HsmctlError as error:
             admitted, read_errors = [], [str(error)]
         for why in read_errors:
-            hint = denial_hint(why, Command("iam policy", "viewer", cluster=None))
+            hint = "check the network and the endpoint, then try again"
+            if is_denial(why):
+                hint = denial_hint(why, Command("iam policy", "viewer", cluster=None))
             self._tell(Mark.UNREADABLE, f"Not all hosts of {title(cluster)} can be proposed; {why}", hint)
         tags = [host.name for host in admitted]
         candidates = [self._make_candidate(host, aliases, is_unique=tags.count(host.name) == 1) for host in admitted]

@@ -7,13 +7,13 @@ two zones).
 """
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from itertools import product
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
-from hsmctl.aws.denials import denial_hint
+from hsmctl.aws.errors import step_after
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
@@ -147,11 +147,13 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
     return replace(base, why=f"set by {held.set_by} on {held.set_at:%Y-%m-%d %H:%M} UTC ({held.reason})")
 
 
-def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[KeyStore]]) -> Precondition:
+def no_key_store(
+    cluster: Cluster, leaving: Removal, read_stores: Callable[[], Outcome[Sequence[KeyStore]]]
+) -> Precondition:
     """Check that no KMS key store uses the cluster, or two ACTIVE HSMs in two zones remain for it.
 
     Removing only HSMs that are not ACTIVE passes too, because the key store loses no ACTIVE HSM by it. If only failed
-    ones are removed, the two that remain may be in one zone.
+    ones are removed, the two that remain may be in one zone. KMS is asked only if its answer matters.
     """
     remaining = {zone: count for zone, count in leaving.left(cluster).items() if count}
     base = Precondition(
@@ -162,16 +164,18 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
         inputs=leaving.inputs,
         fix="keep 2 ACTIVE HSMs in 2 AZs, or delete the key store",
     )
-    if isinstance(stores, Failed):
-        allow = "allow kms:DescribeCustomKeyStores in IAM: " + Command("iam policy", "scaler", cluster=None)
-        return replace(unreadable(base, stores), fix=denial_hint(stores.error.why, allow))
-    linked_stores = [store for store in stores.value if store.cluster_id == cluster.cluster_id]
-    stores_text = ", ".join(f"{store.name} is linked and {store.state}" for store in linked_stores)
     removes_only_inactive = bool(leaving.hsm_ids) and not leaving.takes_active(cluster)
     keeps_zones = len(remaining) >= 2 or (bool(leaving.hsm_ids) and leaving.hsm_ids <= leaving.life.failed_ids)
-    enough_remain = sum(remaining.values()) >= 2 and keeps_zones
-    if not linked_stores or removes_only_inactive or enough_remain:
-        return replace(base, holds=True, why=stores_text or "no key store is linked")
+    if removes_only_inactive or (sum(remaining.values()) >= 2 and keeps_zones):
+        return replace(base, holds=True, why="a key store would keep the HSMs that it needs")
+    stores = read_stores()
+    if isinstance(stores, Failed):
+        allow = "allow kms:DescribeCustomKeyStores in IAM: " + Command("iam policy", "scaler", cluster=None)
+        return replace(unreadable(base, stores), fix=step_after(stores.error, allow))
+    linked_stores = [store for store in stores.value if store.cluster_id == cluster.cluster_id]
+    if not linked_stores:
+        return replace(base, holds=True, why="no key store is linked")
+    stores_text = ", ".join(f"{store.name} is linked and {store.state}" for store in linked_stores)
     left_text = f"working HSMs left: {sum(remaining.values())}, AZs left: {len(remaining)}"
     why = "; ".join(filter(None, (stores_text, leaving.life.doubt, left_text)))
     return replace(base, why=why, fix=_repair_advice(cluster, leaving) or base.fix)

@@ -29,6 +29,11 @@ class KmsKeyState(StrEnum):
     """The key's key store is disconnected."""
     PENDING_IMPORT = "PendingImport"
     PENDING_DELETION = "PendingDeletion"
+    PENDING_REPLICA_DELETION = "PendingReplicaDeletion"
+    """A primary key whose deletion is scheduled, and waits for that of its replicas."""
+
+
+BEING_DELETED = (KmsKeyState.PENDING_DELETION, KmsKeyState.PENDING_REPLICA_DELETION)
 
 
 class KmsOrigin(StrEnum):

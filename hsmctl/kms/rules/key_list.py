@@ -14,7 +14,7 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
-from hsmctl.kms.rules.key import KmsKey, KmsKeyState
+from hsmctl.kms.rules.key import BEING_DELETED, KmsKey, KmsKeyState
 from hsmctl.kms.rules.store import FAILED, next_command
 from hsmctl.state.rules.kms_expiries import reimport_command
 from hsmctl.state.rules.note_values import EXPIRY_WARNING, MaterialExpiry
@@ -132,7 +132,7 @@ def expiries_after_listing(
         if key.state == KmsKeyState.PENDING_IMPORT:
             if earlier and earlier.expires <= now:
                 expiries[key.key_id] = earlier
-        elif key.expires and key.state != KmsKeyState.PENDING_DELETION:
+        elif key.expires and key.state not in BEING_DELETED:
             source, cluster_id = _last_source(key, imports)
             expiries[key.key_id] = MaterialExpiry(
                 key_id=key.key_id, name=key.name, expires=key.expires, source=source, source_cluster=cluster_id

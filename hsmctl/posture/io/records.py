@@ -9,21 +9,30 @@ returned.
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import cache, cached_property
 from typing import Any
 
 from hsmctl.aws.control_plane import pages, rows
-from hsmctl.aws.errors import aws_errors
-from hsmctl.base.errors import Denied, HsmctlError, NotFound
+from hsmctl.aws.errors import IamDenial, aws_errors, step_after
+from hsmctl.base.errors import Denied, HsmctlError, NotFound, UsageError
 from hsmctl.cluster.io.metrics import NAMESPACE
 from hsmctl.connection import Service
 from hsmctl.posture.io.batches import read_in_batches
 from hsmctl.posture.rules.alarm_rules import fires
 from hsmctl.posture.rules.event_pattern import deletions_matched_by_filter, deletions_matched_by_rule
 from hsmctl.posture.rules.log_rules import SERVICE_ROLE
-from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, MetricAlarm, Recipient, Trail, TrailBucket
+from hsmctl.posture.rules.records import (
+    AUDITOR_POLICY,
+    AuditLogGroup,
+    EventWatch,
+    MetricAlarm,
+    Recipient,
+    Trail,
+    TrailBucket,
+)
 
 _LOG_GROUP_PREFIX = "/aws/cloudhsm/"
 _SILENT_SERVICES = ("automate", "autoscaling", "ec2", "firehose", "logs", "swf")
@@ -110,11 +119,18 @@ class AwsAccountRecords(Service):
         composite = [raw for page in alarm_pages for raw in page.get("CompositeAlarms", ())]
         read_recipient = cache(self._read_recipient)
         return tuple(
-            replace(alarm, recipients=tuple(_recipients(raw, composite, read_recipient)))
+            replace(alarm, recipients=tuple(_recipients(raw, composite, read_recipient, cache(self._is_muted))))
             for raw in plain
             for namespace, alarm in _alarms_by_metric(raw)
             if is_wanted(namespace, alarm.metric)
         )
+
+    def _is_muted(self, alarm_name: str) -> bool:
+        """Return whether a mute rule suppresses the alarm's actions now. A role of an earlier release cannot tell."""
+        with suppress(IamDenial, UsageError), aws_errors("cloudwatch:ListAlarmMuteRules"):
+            list_rules = self.aws.client("cloudwatch").list_alarm_mute_rules
+            return bool(list_rules(AlarmName=alarm_name, Statuses=["ACTIVE"]).get("AlarmMuteRuleSummaries"))
+        return False
 
     def _read_recipient(self, arn: str) -> Recipient:
         """Find out whether a notification to this ARN would reach anybody.
@@ -134,7 +150,7 @@ class AwsAccountRecords(Service):
         try:
             return Recipient(arn=arn, problem=self._topic_problem(arn, region))
         except HsmctlError as error:
-            return Recipient(arn=arn, unread=str(error))
+            return Recipient(arn=arn, unread=str(error), fix=step_after(error, AUDITOR_POLICY))
 
     def _topic_problem(self, arn: str, region: str) -> str:
         """Return why an SNS topic of this account notifies nobody; empty if it works."""
@@ -168,7 +184,7 @@ class AwsAccountRecords(Service):
                     name=row["filterName"],
                     operations=operations,
                     recipients=tuple(
-                        recipient
+                        _with_selection_doubt(recipient, row)
                         for transformation in row["metricTransformations"]
                         for recipient in self._filter_recipients(transformation)
                     ),
@@ -229,12 +245,23 @@ class AwsAccountRecords(Service):
             for name, stream in streams.items()
             if (milliseconds := stream.get("lastEventTimestamp"))
         }
-        kept_days = groups[0].get("retentionInDays")
-        return AuditLogGroup(hsm_ids=frozenset(streams), kept_days=kept_days, last_entries=last_entries)
+        return AuditLogGroup(
+            hsm_ids=frozenset(streams),
+            kept_days=groups[0].get("retentionInDays"),
+            retention_policy=groups[0].get("retentionPolicyName", ""),
+            last_entries=last_entries,
+        )
 
     @cached_property
     def _logs(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs
         return self.aws.client("logs")
+
+
+def _with_selection_doubt(recipient: Recipient, metric_filter: _Row) -> Recipient:
+    """Mark the recipient of a filter that sees only the events of some accounts or regions."""
+    if metric_filter.get("fieldSelectionCriteria") and not recipient.unread:
+        return replace(recipient, unread=f"review the field selection of metric filter {metric_filter['filterName']}")
+    return recipient
 
 
 def _alarms_by_metric(raw: _Row) -> Iterator[tuple[str, MetricAlarm]]:
@@ -269,7 +296,7 @@ def _alarms_by_metric(raw: _Row) -> Iterator[tuple[str, MetricAlarm]]:
 
 
 def _recipients(
-    raw: _Row, composite: Sequence[_Row], read_recipient: Callable[[str], Recipient]
+    raw: _Row, composite: Sequence[_Row], read_recipient: Callable[[str], Recipient], is_muted: Callable[[str], bool]
 ) -> Iterator[Recipient]:
     """Yield the recipients of the alarm's enabled actions, and those of the composite alarms that use it.
 
@@ -279,10 +306,16 @@ def _recipients(
         composite: All composite alarms, as DescribeAlarms returns them.
     """
     if raw.get("ActionsEnabled", True):
-        yield from map(read_recipient, raw.get("AlarmActions", ()))
+        for recipient in map(read_recipient, raw.get("AlarmActions", ())):
+            if not recipient.problem and is_muted(raw["AlarmName"]):
+                yield replace(recipient, problem="gets nothing while a mute rule of the alarm is active")
+            else:
+                yield recipient
     reference = re.compile(rf"""ALARM\s*\(\s*["']?(arn:[^()]*:alarm:)?{re.escape(raw["AlarmName"])}["']?\s*\)""")
     for parent in (alarm for alarm in composite if reference.search(alarm["AlarmRule"])):
-        recipients = _recipients(parent, [alarm for alarm in composite if alarm is not parent], read_recipient)
+        recipients = _recipients(
+            parent, [alarm for alarm in composite if alarm is not parent], read_recipient, is_muted
+        )
         if re.search(r"\b(AND|NOT)\b", parent["AlarmRule"]):
             doubt = f"review the conditions of composite alarm {parent['AlarmName']}"
             recipients = (replace(recipient, unread=doubt) for recipient in recipients)

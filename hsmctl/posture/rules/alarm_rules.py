@@ -9,7 +9,6 @@ from dataclasses import dataclass, replace
 from string.templatelib import Template
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.denials import denial_hint
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import RuleSeverity
@@ -166,7 +165,7 @@ def _judge_recipients(name: str, recipients: Sequence[Recipient]) -> PostureFind
         if recipient.unread:
             return unknown(
                 f"{name} notifies {recipient.arn}: {recipient.unread}",
-                fix=denial_hint(recipient.unread, Command("iam policy", "auditor", cluster=None)),
+                fix=recipient.fix,
             )
         return kept(f"{name} notifies {recipient.arn}")
 

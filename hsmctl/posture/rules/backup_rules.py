@@ -4,7 +4,6 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
-from hsmctl.aws.denials import denial_hint
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Ok
 from hsmctl.base.findings import RuleSeverity
@@ -260,5 +259,5 @@ def _denied_regions_findings(elsewhere: BackupCopies) -> Iterator[PostureFinding
 def _unread_regions_finding(elsewhere: BackupCopies) -> PostureFinding:
     return unknown(
         f"not all regions could be read: {', '.join(elsewhere.unread)}",
-        fix=denial_hint(" ".join(elsewhere.unread.values()), Command("iam policy", "auditor", cluster=None)),
+        fix=elsewhere.unread_fix,
     )

@@ -34,6 +34,8 @@ class BackupCopies:
     copies: tuple[Backup, ...]
     unread: Mapping[str, str]
     """The error of each region that could not be read, by the region's name."""
+    unread_fix: str = ""
+    """The step for the first of these errors."""
     regions: tuple[str, ...] = ()
     """The other regions that were read."""
     denied: tuple[str, ...] = ()

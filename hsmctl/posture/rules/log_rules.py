@@ -93,6 +93,8 @@ def check_audit_retention(group: AuditLogGroup, facts: ClusterFacts) -> Iterator
     if group.kept_days is not None and group.kept_days < MIN_LOG_RETENTION_DAYS:
         put = t"logs put-retention-policy --log-group-name /aws/cloudhsm/{facts.cluster.cluster_id}"
         fix = aws(facts.cluster.region, t"{put} --retention-in-days 400")
+        if group.retention_policy:
+            fix = f"ask the account's administrator to exempt it from the retention policy {group.retention_policy}"
         yield broken(f"audit logs are deleted after {group.kept_days} days", fix=fix)
     else:
         yield kept(f"audit logs are kept {retention_text(group.kept_days)}")

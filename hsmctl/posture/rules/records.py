@@ -9,6 +9,10 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
+from hsmctl.base.command import Command
+
+AUDITOR_POLICY = Command("iam policy", "auditor", cluster=None)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TrailBucket:
@@ -58,6 +62,8 @@ class Recipient:
     arn: str
     problem: str = ""
     """Why no person gets the notification, such as "does not exist"; empty if no problem is known."""
+    fix: str = ""
+    """What makes it readable, if it is `unread`."""
     unread: str = ""
     """Why it is unknown whether a person gets the notification."""
     owner: str = ""
@@ -92,6 +98,8 @@ class AuditLogGroup:
     """The HSMs that have a log stream in the group."""
     kept_days: int | None
     """The retention period; None if the logs are kept forever."""
+    retention_policy: str = ""
+    """The account's policy that sets that period, and overrides the group's own."""
     last_entries: Mapping[str, datetime] = field(default_factory=dict)
     """When each stream's newest entry was written, as far as CloudWatch Logs has updated that."""
 

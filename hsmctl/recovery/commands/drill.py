@@ -20,6 +20,7 @@ from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.backups import Backups
+from hsmctl.cluster.commands.cluster_change import parse_tags
 from hsmctl.recovery.rules.drill import DrillResult, origin
 from hsmctl.recovery.rules.drill_failure import DrillNotPassed
 
@@ -53,6 +54,7 @@ _FILE = click.Path(path_type=Path)
 @click.option(
     "--subnet", cls=Rare, metavar="ID", help="Subnet of the temporary cluster. Default: one of the cluster's."
 )
+@click.option("--tag", "tags", cls=Rare, metavar="NAME=VALUE", multiple=True, help="Tag of the temporary cluster.")
 @changes
 def drill(
     session: Session,
@@ -62,6 +64,7 @@ def drill(
     signer: Path | None,
     client: str | None,
     subnet: str | None,
+    tags: tuple[str, ...],
     options: ChangeOptions,
 ) -> int:
     """Test a backup: restore it into a temporary cluster, compare keys and users, and delete that cluster.
@@ -73,7 +76,12 @@ def drill(
 
     def make_plan() -> Plan:
         drill_options = DrillOptions(
-            manifest=manifest, signer=signer, client=client, subnet=subnet, asks_passwords=not options.dry_run
+            manifest=manifest,
+            signer=signer,
+            client=client,
+            subnet=subnet,
+            tags=parse_tags(tags),
+            asks_passwords=not options.dry_run,
         )
         return session.connection.use(Drills).plan_drill(_choose_backup(session, cluster, backup), drill_options)
 

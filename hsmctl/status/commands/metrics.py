@@ -24,7 +24,7 @@ from types import FrameType
 import click
 
 from hsmctl import __version__
-from hsmctl.aws.denials import denial_hint
+from hsmctl.aws.errors import step_after
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
@@ -463,7 +463,7 @@ def _publish(publishers: Mapping[str, MetricPublisher], collection: MetricsColle
             publishers[place.labels["context"]].publish(place.labels["region"], values)
         except Denied as error:
             policy = Command("iam policy", "viewer", cluster=None, options={"--cloudwatch": True})
-            errors.append(Denied(error.what, error.why, denial_hint(error.why, policy)))
+            errors.append(Denied(error.what, error.why, step_after(error, policy)))
         except HsmctlError as error:
             errors.append(error)
         published += len(values)
