@@ -92,20 +92,20 @@ def test_the_offset_of_a_time_counts() -> None:
     ("environ", "encoding"), [({"LC_ALL": "C"}, "utf-8"), ({"LANG": "POSIX"}, "utf-8"), ({}, "iso-8859-1")]
 )
 def test_marks_have_an_ascii_form(environ: dict[str, str], encoding: str) -> None:
-    out = hsmctl(World(), "cluster", "list", environ=environ, encoding=encoding).out
+    out = hsmctl(World(), "hsm", "list", environ=environ, encoding=encoding).out
     assert out.isascii()
-    assert out.splitlines()[1].startswith("+  cluster-")
+    assert out.splitlines()[1].startswith("+  hsm-")
 
 
 def test_a_utf_8_locale_keeps_the_marks() -> None:
-    assert "✓" in hsmctl(World(), "cluster", "list", environ={"LC_ALL": "C.UTF-8", "LANG": "C"}).out
+    assert "✓" in hsmctl(World(), "hsm", "list", environ={"LC_ALL": "C.UTF-8", "LANG": "C"}).out
 
 
 def test_colours_only_on_terminals_and_not_with_no_color() -> None:
-    assert "\x1b[32m✓\x1b[0m" in hsmctl(World(), "cluster", "list", terminal=True).out
-    assert "\x1b" not in hsmctl(World(), "cluster", "list").out
-    assert "\x1b" not in hsmctl(World(), "cluster", "list", terminal=True, environ={"NO_COLOR": "1"}).out
-    assert "\x1b" not in hsmctl(World(), "cluster", "list", "--no-color", terminal=True).out
+    assert "\x1b[32m✓\x1b[0m" in hsmctl(World(), "hsm", "list", terminal=True).out
+    assert "\x1b" not in hsmctl(World(), "hsm", "list").out
+    assert "\x1b" not in hsmctl(World(), "hsm", "list", terminal=True, environ={"NO_COLOR": "1"}).out
+    assert "\x1b" not in hsmctl(World(), "hsm", "list", "--no-color", terminal=True).out
 
 
 def test_the_locale_never_changes_json() -> None:

@@ -32,8 +32,8 @@ def test_cluster_list_shows_state_and_hsms_of_each_zone() -> None:
     assert ran.code == ExitCode.OK
     assert ran.err == ""
     assert ran.out.splitlines() == [
-        "   CLUSTER              NAME  STATE   HSMS  AZS          TYPE          MODE  AGE",
-        "✓  cluster-a2b3c4d5e6f  lab   ACTIVE   3/3  a:1 b:1 c:1  hsm2m.medium  FIPS  3 d",
+        "CLUSTER              NAME  STATE   HSMS  AZS          TYPE          MODE  AGE",
+        "cluster-a2b3c4d5e6f  lab   ACTIVE     3  a:1 b:1 c:1  hsm2m.medium  FIPS  3 d",
     ]
 
 
@@ -46,7 +46,7 @@ def test_clusters_that_need_attention_come_first() -> None:
     assert [line.split()[:2] for line in ran.out.splitlines()[1:]] == [
         ["▲", "cluster-yyy"],
         ["●", "cluster-zzz"],
-        ["✓", CLUSTER],
+        [CLUSTER, "lab"],
     ]
 
 

@@ -71,9 +71,12 @@ EXAMPLES = {
                 "absences": [],
                 "recognized": 0,
                 "unexplained": 0,
+                "known_handles": [],
             }
         },
     ),
+    notes.BEFORE_FAILURE: (("x",), {"hsms_before_failure": ["x"]}),
+    notes.ACCEPTED_HSMS: (("x",), {"accepted_hsms": ["x"]}),
     notes.MISSED_DELETIONS: (
         {"x": MissedDeletions(keys=(NOW,))},
         {"missed_deletions": {"x": {"keys": [TIME], "users": []}}},
@@ -146,7 +149,11 @@ EXAMPLES = {
     notes.READING_FAILED: ("no python3", {"reading_failed": "no python3"}),
 }
 """A value of each note, and its `details` if it is about "x". A host may have the name of a note."""
+_DIGESTS, _STORED_DIGESTS = EXAMPLES[notes.KEY_DIGESTS]
+EXAMPLES[notes.WORKING_KEY_DIGESTS] = (_DIGESTS, {"inventory of working HSMs": _STORED_DIGESTS["inventory"]})
 LASTING = {
+    notes.BEFORE_FAILURE,
+    notes.ACCEPTED_HSMS,
     notes.LAST_COUNTS,
     notes.HIDDEN_SURPLUS,
     notes.OUT_OF_STEP,

@@ -299,8 +299,8 @@ def test_the_repair_of_all_hosts_keeps_a_tunnel():
 
 def test_status_says_that_it_did_not_check_the_hosts():
     _, typed = stranded()
-    assert "Skipped client hosts" in typed("status --no-reach").out
-    assert "Skipped the set-up of client hosts" in typed("status --host --no-reach").out
+    assert "user, client hosts" in typed("status --no-reach").out
+    assert "the hosts' set-up" in typed("status --host --no-reach").out
 
 
 def test_a_host_that_cannot_connect_is_not_hidden_by_the_next():

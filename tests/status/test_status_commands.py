@@ -35,8 +35,10 @@ def test_a_healthy_cluster_has_no_problems_in_the_output() -> None:
     ran = status(world())
     assert ran.code == ExitCode.OK
     assert ran.out == (
-        "✓ No problems in 1 cluster. "
-        "Skipped client hosts and some certificates, and only counted keys and users (add --all).\n"
+        "✓ No problems in 1 cluster\n\n"
+        "   CLUSTER  HSMS  KEYS         NETWORK        BACKUP\n"
+        "✓  lab      3/3   ✓ 5 counted  ? not checked  ✓ 4 h\n\n"
+        "Not checked: each key and user, client hosts, some certificates (add --all)\n"
     )
     row = status(world(), "-o", "wide").out.splitlines()[3]
     assert all(part in row for part in ("ACTIVE", "3/3 a:1 b:1 c:1", "✓ 5", "✓ 4 h"))
@@ -70,7 +72,7 @@ def test_monitoring_gets_one_line() -> None:
     assert (ran.code, ran.out) == (
         0,
         "LAB STATUS OK - No problems in 1 cluster. "
-        "Skipped client hosts and some certificates, and only counted keys and users (add --all)"
+        "Not checked: each key and user, client hosts, some certificates (add --all)"
         " | clusters=1 hsms_active=3 hsms=3 critical=0 warning=0 unknown=0\n",
     )
     here = world()
@@ -84,7 +86,7 @@ def test_status_shows_what_the_last_sync_check_found_and_says_what_it_did_not_as
     del here.consoles.cluster.users[HSMS[1]]["crypto_user"]
     ran = status(here)
     assert ran.code == ExitCode.OK
-    assert "only counted keys and users" in ran.out
+    assert "Not checked: each key and user" in ran.out
     assert hsmctl(here, "sync", "check", "--via", "host").code == ExitCode.NO
     here.clock.sleep(7_200)
     ran = status(here)

@@ -374,7 +374,7 @@ def test_words_and_signs_at_their_edges():
     assert (duration(timedelta(minutes=59)), duration(timedelta(minutes=60))) == ("59 min", "1 h")
     assert duration(timedelta(hours=47)) == "47 h"
     assert duration(timedelta(hours=48)) == "2 d"
-    assert StatusSeverity.OK.graded_mark(None) is Mark.REPORTED
+    assert StatusSeverity.OK.graded_mark(None) is Mark.UNPROVEN
     assert unread_region_problem(ERROR, "prod/eu").says == "could not be read: AWS: no answer"
     assert replace(PROBLEM, remedy=Remedy(fix=Fix(says="fix"), suggestion=Fix(says="buy"))).next_step.says == "buy"
 

@@ -126,7 +126,7 @@ class GoneKeys(Service):
         owners: Collection[str],
         check: KeyCheck,
         deadline: float | None,
-    ) -> tuple[OwnedKeys, list[Absence], list[rules.Loss]]:
+    ) -> tuple[OwnedKeys, list[Absence], list[rules.KeyLoss]]:
         """Read all logs if a deletion is overdue. Return what is still gone, what of that was searched, and is lost."""
         overdue = rules.overdue_absences(owned, owners, check)
         handles = sorted(rules.gone_handles(overdue))
@@ -199,7 +199,7 @@ def _joined(logs: Mapping[str, HsmLog], searched: Mapping[str, HsmLog]) -> dict[
     return joined
 
 
-def _loss_findings(loss: rules.Loss) -> Iterator[StoredFinding]:
+def _loss_findings(loss: rules.KeyLoss) -> Iterator[StoredFinding]:
     gone_count = rules.count_keys(loss.absences)
     for absence in loss.absences:
         for key in absence.keys:

@@ -30,7 +30,7 @@ AUDITS = ("posture check", "key lint", "recovery report", "cluster what-if", "cl
 """They may name real weaknesses."""
 WAIVABLE = ("posture check", "key lint")
 _MONITORING = (Path(hsmctl.__file__).parent / "manual" / "monitoring.md").read_text()
-CRON_LINE = re.search(r"^\*/5 .*hsmctl -c prod (.+) 2>&1", _MONITORING, re.MULTILINE)[1]
+CRON_LINE = re.search(r"^\*/5 .*hsmctl -c prod ([\w -]+)", _MONITORING, re.MULTILINE)[1]
 NAGIOS_LINES = re.findall(r"^\$ hsmctl --lab (.+ -o nagios)$", _MONITORING, re.MULTILINE)
 METRICS = "metrics write"
 UI_HEADER = "ui"

@@ -149,7 +149,7 @@ def test_a_new_key_fails_at_once_if_it_was_lost_deleted_or_has_two_values(world)
         (HSMS, (), ExitCode.OK),
         (HSMS[:1], HSMS[1:], ExitCode.OK),
         ((), HSMS, ExitCode.OK),
-        (HSMS[:2], (), ExitCode.PARTIAL),
+        (HSMS[:2], (), ExitCode.OK),
     ],
 )
 def test_a_deletion_that_a_check_met_on_its_way_is_no_loss(world, logged_before, logged_after, code):

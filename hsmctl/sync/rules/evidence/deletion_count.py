@@ -47,7 +47,8 @@ def deleted_handles(logs: Collection[HsmLog], absences: Sequence[Absence], owned
     for entry in _deletions(logs, absences):
         for handle in entry.handles:
             created_at = max((at for at in creation_times.get(handle, ()) if at <= entry.at), default=None)
-            if created_at is None or (created_at <= ended and entry.at >= began):
+            has_unproved_clock = created_at is None and not owned.recognized
+            if has_unproved_clock or ((created_at or began) <= ended and entry.at >= began):
                 handles.add(handle)
     return handles.difference(owned.known_handles)
 

@@ -54,7 +54,7 @@ def unfollowed_keys(names: Sequence[str], error: HsmctlError) -> SyncFinding:
 
 
 @dataclass(frozen=True, slots=True)
-class Loss:
+class KeyLoss:
     """Gone keys of which some or all are lost."""
 
     absences: Sequence[Absence]
@@ -201,7 +201,7 @@ def overdue_absences(owned: OwnedKeys, owners: Collection[str], check: KeyCheck)
 
 def judge_absences(
     owned: OwnedKeys, overdue: Sequence[Absence], logs: Mapping[str, HsmLog], failed_ids: Collection[str]
-) -> tuple[OwnedKeys, list[Loss]]:
+) -> tuple[OwnedKeys, list[KeyLoss]]:
     """Decide the overdue absences whose deletions the logs would have shown. Return what is left, and the losses."""
     by_check: dict[KeyCheck, list[Absence]] = defaultdict(list)
     for absence in overdue:
@@ -215,7 +215,7 @@ def judge_absences(
             continue
         gone_count = count_keys(absences)
         if gone_count > deleted_count:
-            losses.append(Loss(absences, gone_count - deleted_count))
+            losses.append(KeyLoss(absences, gone_count - deleted_count))
         left = tuple(absence for absence in owned.absences if absence not in absences)
         owned = replace(owned, absences=left, unexplained=owned.unexplained + min(gone_count, deleted_count))
     return owned, losses
