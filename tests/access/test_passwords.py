@@ -131,3 +131,13 @@ def test_a_policy_covers_exactly_the_named_secrets() -> None:
     assert resources(PolicyRole.PROVISIONER)["SecretsSave"] == ("arn:aws:secretsmanager:*:*:secret:hsm/admin-??????",)
     assert "SecretsSave" not in resources(PolicyRole.KMS)
     assert not resources(PolicyRole.BACKUP)
+
+
+@pytest.mark.parametrize(("denied", "is_prepared"), [("CreateSecret", True), ("DescribeSecret", False)])
+def test_a_secret_is_created_only_if_it_is_not_known_to_exist(tmp_path: Path, denied: str, is_prepared: bool) -> None:
+    here = Unattended(tmp_path)
+    here.stored.denied = {denied}
+    if is_prepared:
+        here.stored.secrets["hsm/app"] = {}
+    assert here.run("user", "create", "app", "--role", "crypto-user", "--sink", "secretsmanager:hsm/app").code == 0
+    assert here.password("app") in here.stored.secrets["hsm/app"]["AWSCURRENT"]

@@ -34,10 +34,12 @@ class Region(World):
         super().__init__(plane=RefusingPlane(replace(three_hsms(), hsms=three_hsms().hsms[:1])))
         self.folder = folder
         self.listed = frozenset()
+        self.full_zone = ""
 
     def stand_in(self, connection):
         super().stand_in(connection)
-        connection.outside[AwsClusterPlacement] = FakeGrounds(zones=frozenset(self.listed))
+        subnets = tuple(replace(net, free=0) if net.zone == self.full_zone else net for net in FakeGrounds().known)
+        connection.outside[AwsClusterPlacement] = FakeGrounds(zones=frozenset(self.listed), known=subnets)
 
     def run(self, line):
         return hsmctl(self, *line.split(), folder=self.folder)
@@ -59,6 +61,13 @@ GROWING = ["hsm add --count 2", "cluster scale --to 3"]
 def test_an_unlisted_zone_is_left_out(region, line):
     region.listed = {FIRST, THIRD}
     assert f"does not list CloudHSM in {LACKING}" in region.run(line).err
+    assert region.zones == [FIRST, FIRST, THIRD]
+
+
+@pytest.mark.parametrize("line", GROWING)
+def test_a_full_subnet_is_left_out(region, line):
+    region.full_zone = LACKING
+    assert f"no free address in the subnet of {LACKING}" in region.run(line).err
     assert region.zones == [FIRST, FIRST, THIRD]
 
 

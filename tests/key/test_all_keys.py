@@ -243,10 +243,12 @@ def test_the_reason_for_locking_a_key_is_recorded(world, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("registered", "stored", "warns"), [(["payments"], [], True), (["payments"], ["payments"], False), ([], [], False)]
+    ("registered", "stored", "is_refused"),
+    [(["payments"], [], True), (["payments"], ["payments"], False), ([], [], False)],
 )
-def test_an_approver_whose_keys_were_not_listed_may_be_needed(world, tmp_path, registered, stored, warns):
+def test_an_approver_is_deleted_only_after_a_listing_as_that_user(world, tmp_path, registered, stored, is_refused):
     dual_control(world, registered=registered)
     ran = run(world, tmp_path, "user delete payments --dry-run", *stored)
-    assert ran.code == ExitCode.OK
-    assert ("locked for good if its quorum needs payments" in ran.out + ran.err) is warns
+    assert ran.code == (ExitCode.CONFLICT if is_refused else ExitCode.OK)
+    assert ("user change-password payments" in ran.out) is is_refused
+    assert run(world, tmp_path, "user delete payments --dry-run --allow-break left", *stored).code == ExitCode.OK

@@ -294,3 +294,13 @@ def test_a_backup_with_only_the_keys_of_kms_passes_only_on_their_count(tmp_path,
     ran = world.drill()
     assert ran.code == code
     assert says in " ".join(ran.out.split())
+
+
+def test_the_temporary_cluster_gets_the_given_tags_but_not_in_place_of_its_own(world):
+    for tag in ("Name=mine", "hsmctl:drill=1", "hsmctl:drill-of=1"):
+        assert world.drill("--tag", tag).code == 2
+    world.journal.moments_left = BEFORE_COMPARISON
+    with pytest.raises(Crash):
+        world.drill("--tag", "CostCentre=4711")
+    tags = world.plane.held[TEMPORARY].tags
+    assert (tags["CostCentre"], tags["Name"]) == ("4711", "hsmctl-drill")

@@ -9,7 +9,7 @@ from support.command_run import hsmctl
 from support.state.team_world import SHARED, TeamWorld
 from support.world import CLUSTER
 
-from hsmctl.base.errors import LoginBlocked, PinRefused, Unreachable
+from hsmctl.base.errors import LoginBlocked, PinRefused, TimedOut, Unreachable
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.connection.adapters import login_gate
 from hsmctl.token.io.pin_breaker import FRESH_SECONDS
@@ -283,3 +283,24 @@ def test_runners_that_make_sure_of_a_user_share_one_refusal(team, option, monkey
     assert "login reset ops" in hsmctl(team, *words, context=context, folder=team.folder / "c").err
     assert hsms.attempts == ["ops"]
     assert option or team.log_in("check", "stale password", source) == "blocked"
+
+
+def is_sent_without_answer(team, machine):
+    team.clock.sleep(60)
+    is_sent = False
+    with pytest.raises(Unreachable), team.gate(machine, "current"):  # noqa: PT012 - the gate may raise first
+        is_sent = True
+        raise TimedOut("login")
+    return is_sent
+
+
+def test_fresh_runners_together_send_three_logins_without_an_answer(team):
+    assert [is_sent_without_answer(team, machine) for machine in "abcde"] == [True] * 3 + [False] * 2
+    assert "got no answer" in team.run("login", "status").err
+    assert team.run("login", "reset", "ops").code == 0
+    assert team.log_in("f", "current") == "accepted"
+
+
+def test_a_password_that_the_team_has_seen_accepted_never_waits(team):
+    assert team.log_in("a", "current") == "accepted"
+    assert all(is_sent_without_answer(team, "b") for _ in range(6))

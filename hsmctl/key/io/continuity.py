@@ -137,8 +137,8 @@ class Continuity:
 
     def _loses_trust(self, old: x509.Certificate, start: x509.Certificate) -> bool:
         """Return whether this machine's trust store accepts the chain of `old`, and not that of `start`."""
-        issuers = {issuer_of(certificate) for certificate in (*self.before, *self.after)}
-        anchors = [anchor for anchor in readable_certificates(trusted_certificates()) if subject_of(anchor) in issuers]
+        issuers = {issuer_of(certificate).public_bytes() for certificate in (*self.before, *self.after)}
+        anchors = readable_certificates(der for der in trusted_certificates() if any(name in der for name in issuers))
 
         def is_trusted(first: x509.Certificate, pool: _Certificates) -> bool:
             return any(path[-1] in anchors for path in self._working_paths(first, [*anchors, *pool]))

@@ -19,7 +19,7 @@ class MemorySecrets:
         self.advanced: set[str] = set()
         """The parameters in the advanced tier."""
         self.denied: set[str] = set()
-        """The operations that IAM refuses, among those that tell a parameter's key."""
+        """The operations that IAM refuses, among those that create a secret or describe a secret or parameter."""
         self.denies_copies = False
         """Whether IAM has the policy that 0.1.0-3 printed."""
         self._earlier: dict[str, list[str]] = {}
@@ -32,7 +32,16 @@ class MemorySecrets:
         value = self.secrets.get(request["SecretId"], {}).get(request.get("VersionStage", "AWSCURRENT"))
         return dict.fromkeys(("SecretString", "VersionId"), self._shown(value, "ResourceNotFoundException"))
 
+    def describe_secret(self, **request: str) -> dict[str, str]:
+        if "DescribeSecret" in self.denied:
+            raise refusal("AccessDeniedException")
+        if request["SecretId"] not in self.secrets:
+            raise refusal("ResourceNotFoundException")
+        return {"Name": request["SecretId"]}
+
     def create_secret(self, **request: str) -> dict[str, str]:
+        if "CreateSecret" in self.denied:
+            raise refusal("AccessDeniedException")
         if request["Name"] in self.secrets:
             raise refusal("ResourceExistsException")
         self.secrets[request["Name"]], self._hidden = {"AWSCURRENT": request["SecretString"]}, self.lag
