@@ -31,7 +31,7 @@ from hsmctl.change.rules.interlock import BREAK_WAIVER, DISCONNECTED_WAIVER, Saf
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.operation import Operation, OperationState, new_operation
 from hsmctl.change.rules.plan import Effect, Plan, confirmation_reason, confirms
-from hsmctl.change.rules.plan_rows import plan_rows
+from hsmctl.change.rules.plan_rows import PlanRow, plan_rows
 from hsmctl.change.rules.plan_summary import is_summarized, summarize_plan
 from hsmctl.cli.change_view import (
     CHANGE,
@@ -421,8 +421,8 @@ class _ProgressReporter:
         self.headings = headings
         self.operation_id = ""
         self._plan: Plan | None = None
-        self._row_numbers: Mapping[int, int] = {}
-        """The number of each row of the displayed plan, by the number of the row's first step."""
+        self._rows: Mapping[int, PlanRow] = {}
+        """The rows of the displayed plan, by the number of the row's first step."""
         self._counts_steps = False
         """Whether steps about single keys are only counted."""
         self._skips_text = False
@@ -443,7 +443,7 @@ class _ProgressReporter:
                         self._say(line)
                 self.operation_id = operation_id
                 self._plan = plan
-                self._row_numbers = {row.step_numbers[0]: row.number for row in plan_rows(plan.steps)}
+                self._rows = {row.step_numbers[0]: row for row in plan_rows(plan.steps)}
                 self._counts_steps = is_summarized(plan)
                 if operation_id:
                     self._say(f"operation {operation_id}")
@@ -452,7 +452,7 @@ class _ProgressReporter:
                 self._shown_at = timedelta()
                 self._skips_text = self._counts_steps and bool(step.group)
                 if self._skips_text:
-                    self._report_step_count(number)
+                    self._report_step_count(number, step.group)
                 elif self.headings is None:
                     self._report_row(number)
                 elif number in self.headings:
@@ -500,12 +500,12 @@ class _ProgressReporter:
             self._say(f"{why}; to continue: " + Command("operation resume", self.operation_id, cluster=None))
 
     def _report_row(self, number: int) -> None:
-        if number in self._row_numbers and len(self._row_numbers) > 1:
-            self._say(f"  step {self._row_numbers[number]} of {len(self._row_numbers)}")
+        if (row := self._rows.get(number)) and len(self._rows) > 1:
+            self._say(f"  step {row.number} of {len(self._rows)}: " + row.step.heading)
 
-    def _report_step_count(self, number: int) -> None:
+    def _report_step_count(self, number: int, group: str) -> None:
         if self._plan and number % _STEPS_PER_LINE == 1:
-            self._say(f"  step {number:,} of {len(self._plan.steps):,}")
+            self._say(f"  step {number:,} of {len(self._plan.steps):,}: {group}")
 
     def _say(self, line: str) -> None:
         self.session.out.say(clip_long_words(self.session.out.runnable(line)))

@@ -34,6 +34,12 @@ from hsmctl.state.rules.roster import FIRST_METRICS, LONGEST_REPLACEMENT
 class ParkingPlans(Service):
     """Plans to delete all HSMs of a cluster, whichever they are by then."""
 
+    def with_allowed_outage(self, cluster: Cluster, waivers: Waivers) -> Waivers:
+        """Add the reason for the outage if the settings say that the cluster may have no HSMs."""
+        if self.connection.context_of(cluster).min_hsms == 0:
+            return {SafetyCheck.SIZE: "min_hsms is 0", **waivers}
+        return waivers
+
     def plan(self, cluster: Cluster, waivers: Waivers, earlier_places: tuple[str, ...] = ()) -> Plan:
         """Return the plan without the guards of higher areas; `earlier_places` is as in `ParkingTerms`."""
         is_in_maintenance = bool(self.maintenance(cluster))

@@ -95,8 +95,7 @@ def test_a_resumed_step_runs_under_the_number_with_which_it_was_listed(tmp_path:
     lines = resumed(world, interrupted, tmp_path).err.splitlines()
 
     waiting_lines = [line for line in lines if line.endswith("wait until the HSM is ACTIVE")]
-    assert waiting_lines == ["  2 wait until the HSM is ACTIVE"]
-    assert "  step 2 of 2" in lines
+    assert waiting_lines == ["  2 wait until the HSM is ACTIVE", "  step 2 of 2: wait until the HSM is ACTIVE"]
 
 
 def test_ctrl_c_at_a_password_prompt_leaves_no_open_operation(tmp_path: Path) -> None:

@@ -84,6 +84,11 @@ def test_the_size_loosens_no_guard(shaped):
     assert shaped("min_hsms=0").run("cluster", "scale", "--to", "1", "--dry-run").code == ExitCode.CONFLICT
 
 
+@pytest.mark.parametrize(("setting", "code"), [("min_hsms=0", ExitCode.OK), ("min_hsms=1", ExitCode.CONFLICT)])
+def test_parking_needs_no_override_if_the_cluster_may_have_no_hsms(shaped, setting, code):
+    assert shaped(setting).run("cluster", "scale", "--to", "0", "--dry-run").code == code
+
+
 @pytest.mark.parametrize(("settings", "code"), [("", ExitCode.NO), ("min_hsms=1", ExitCode.OK)])
 @pytest.mark.parametrize("rule", ["AV-01", "AV-02", "AV-08"])
 def test_the_audit_judges_by_the_size(shaped, rule, settings, code):

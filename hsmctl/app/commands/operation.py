@@ -182,7 +182,10 @@ def resume(session: Session, operation: str, options: ChangeOptions, **overrides
         confirm(plan.title, open_operation.confirmation, None)
     _ask_token_passwords(connection, open_operation, playbook)
     # The list above numbers every step, unlike a plan.
-    step_lines = {record.number: f"step {record.number} of {len(plan.steps)}" for record in open_operation.left}
+    step_lines = {
+        record.number: f"step {record.number} of {len(plan.steps)}: {record.step.heading}"
+        for record in open_operation.left
+    }
     events = connection.operations.resume(
         open_operation.operation_id, playbook, confirmed=True, reviewed=checks, reasons=reasons
     )

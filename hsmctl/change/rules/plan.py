@@ -82,6 +82,11 @@ class Step:
     undone_by: str = ""
     """For a step that destroys: the command that undoes it, such as `mtls release`, if there is one."""
 
+    @property
+    def heading(self) -> str:
+        """What it does, without the conditions that follow a semicolon."""
+        return self.says.partition("; ")[0]
+
     def with_inputs(self, inputs: Inputs) -> Step:
         """Return the step with further inputs, which replace those of the same name."""
         return replace(self, inputs={**self.inputs, **inputs.stored()})

@@ -99,7 +99,7 @@ MECHANISM_PARAM_INVALID|The mechanism's parameters are invalid.|An IV was given 
 OBJECT_HANDLE_INVALID|There is no object with this handle.|It was deleted, it is a session key of an HSM that was removed, or the HSM that answered does not have it yet.|find the object again; `sync check`
 OPERATION_ACTIVE|Another operation is active in this session.|A search or a signature was started and not finished, perhaps by another thread.|use one session for each thread; finish active operations
 OPERATION_NOT_INITIALIZED|No operation was started in this session.|The *Init call failed, or another thread ended the operation.|check the return value of the *Init call
-PIN_INCORRECT|The PIN is wrong.|On CloudHSM the PIN is USER:PASSWORD. The password is wrong, the user is not a crypto user, or the user is missing on the HSM that answered.|do not try again: five wrong PINs lock the user; `login status`
+PIN_INCORRECT|The PIN is wrong.|The PIN is USER:PASSWORD. The password is wrong, the user is not a crypto user, or the user is missing on the HSM that answered.|do not try again: five wrong PINs lock the user; `login status`
 PIN_INVALID|The PIN contains invalid characters.|The colon between user and password is missing.|give it as USER:PASSWORD
 PIN_LEN_RANGE|The PIN is too long or too short.|A password has 8 to 32 characters.|check where the password is read from
 PIN_EXPIRED|The PIN has expired.|CloudHSM passwords do not expire; those of other tokens may.|set a new PIN with the token's own tool
