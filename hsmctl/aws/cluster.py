@@ -338,3 +338,8 @@ def next_command(cluster: Cluster) -> str:
             return Command("cluster show", cluster=cluster_id) + ", then contact AWS Support"
         case _:
             return Command("cluster wait", cluster=cluster_id) + ", then try again"
+
+
+def zone_counts_text(zones: Mapping[str, int]) -> str:
+    """Format the number of HSMs in each zone, by the zone's last letter: `a:1 b:1 c:1`."""
+    return " ".join(f"{zone[-1:]}:{count}" for zone, count in zones.items())

@@ -129,7 +129,10 @@ class KeyPlanner:
         if not source.files:
             fix = "give --server-name for each name; for other purposes, use --csr-out FOLDER and then --cert FILE"
         for key in integration.keys:
-            if refusals := list(renewal_checks(key.label, self._breaks(integration, key), fix)):
+            breaks = self._breaks(integration, key)
+            loses_trust = any(found.kind is BreakKind.ROOT and found.needs_override for found in breaks)
+            step = "give --ca-key or --cert, for a CA that clients trust" if loses_trust else fix
+            if refusals := list(renewal_checks(key.label, breaks, step)):
                 yield from refusals
             elif source.files and key.certificate:
                 for finding in purpose_findings(integration, key, key.certificate, self.connection.clock.now()):

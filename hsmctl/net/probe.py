@@ -158,12 +158,16 @@ class NetProbes(Service):
         self, hosts: Mapping[str, _HostConnection], targets: _TargetsByClient, cluster_id: str, deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """Probe with TLS, and with a shell command where the host can pass on no connection."""
-        for_command: dict[str, list[ProbeTarget]] = {}
+        untested: set[ProbePair] = set()
         for pair, outcome in self._probe_by_channel(hosts, targets, cluster_id, deadline):
             if isinstance(outcome, Ok) and outcome.value.answer is ProbeAnswer.PROHIBITED:
-                for_command.setdefault(pair.client, []).append(pair.target)
+                untested.add(pair)
             else:
                 yield pair, outcome
+        for_command = {
+            client: [target for target in targets[client] if ProbePair(client, target) in untested]
+            for client in {pair.client for pair in untested}
+        }
         yield from self._probe_by_command(hosts, for_command, cluster_id, deadline)
 
     def _probe_by_channel(

@@ -115,7 +115,7 @@ def test_the_client_is_tried() -> None:
     made = world()
     made.consoles.cluster.connected.pop()
     ran = hsmctl(made, "client", "check", "app1")
-    assert ran.code == ExitCode.OK
+    assert ran.code == ExitCode.NO
     assert "connected to 2 of 3 ACTIVE HSMs" in ran.out
     made.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
     ran = hsmctl(made, "client", "check", "app1")

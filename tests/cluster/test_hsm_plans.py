@@ -20,7 +20,8 @@ from support.world import CLUSTER, HSMS, NOW, ZONES, World
 from hsmctl.app.left_behind import left_behind
 from hsmctl.app.plans import playbook_of, with_guards
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
-from hsmctl.base.errors import Conflict, Denied, NotFound, Partial, Unreachable
+from hsmctl.aws.errors import IamDenial
+from hsmctl.base.errors import Conflict, NotFound, Partial, Unreachable
 from hsmctl.change.rules.event import StepDone
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationFailed
@@ -65,7 +66,7 @@ def store_linked(outside: World) -> None:
 
 
 def stores_denied(outside: World) -> None:
-    outside.estate.stores_error = Denied("kms:DescribeCustomKeyStores denied")
+    outside.estate.stores_error = IamDenial("kms:DescribeCustomKeyStores denied")
 
 
 def held(outside: World) -> None:
@@ -113,7 +114,7 @@ class Trip:
 
 TRIPS = (
     Trip(store_linked, SafetyCheck.KEY_STORE, "orders is linked", "keep 2", world.three_hsms, HSMS[:2], waivers=TOLD),
-    Trip(stores_denied, SafetyCheck.KEY_STORE, "kms:Desc", "iam policy"),
+    Trip(stores_denied, SafetyCheck.KEY_STORE, "kms:Desc", "iam policy", world.three_hsms, HSMS[:2], waivers=TOLD),
     Trip(held, SafetyCheck.HOLD, "key lost", "hold release"),
     Trip(hold_unreadable, SafetyCheck.HOLD, "the hold", "hold release"),
     Trip(unequal, SafetyCheck.COUNTS, f"{HSMS[1]} 4", "sync check"),
@@ -201,7 +202,6 @@ def test_a_removal_that_leaves_one_zone_is_refused(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("bend", "says"),
     [
-        (stores_denied, "cannot check that no KMS key store depends"),
         (held, "the cluster is on hold"),
         (unequal, "different numbers of token keys"),
     ],
@@ -588,7 +588,9 @@ def test_no_plan_adds_more_hsms_than_a_cluster_can_have(scene_world):
 @pytest.mark.extended
 def test_a_check_does_not_pass_for_a_cluster_that_is_gone(scene_world):
     with pytest.raises(NotFound, match="it existed when this was planned"):
-        connect(scene_world).use(SafetyChecks)._recheck(Precondition(what="", holds=True), {"cluster_id": CLONE})
+        connect(scene_world).use(SafetyChecks)._recheck(
+            Precondition(key=SafetyCheck.HOLD, what="", holds=True), {"cluster_id": CLONE}
+        )
 
 
 @pytest.mark.extended
@@ -630,3 +632,15 @@ def test_a_removal_warns_if_an_az_loses_its_last_hsm(tmp_path: Path, shares_zone
     _, connection = opened(cluster, tmp_path)
     plan = connection.use(Hsms).plan_remove(cluster, [first.hsm_id], {})
     assert (f"no HSM will be left in {first.zone}" in plan.warnings) is is_warned
+
+
+def test_kms_is_asked_again_just_before_the_removal_that_a_key_store_would_feel(tmp_path: Path) -> None:
+    outside, connection = opened(world.three_hsms(), tmp_path)
+    events = connection.operations.apply(
+        removal(connection, *HSMS[:2], waivers=TOLD), playbook_of(connection, "cluster")
+    )
+    next(event for event in events if isinstance(event, StepDone) and event.number == 2)
+    stores_denied(outside)
+    with pytest.raises(Conflict, match="cannot check that no KMS key store depends"):
+        list(events)
+    assert len(outside.plane.held[CLUSTER].hsms) == 2

@@ -152,7 +152,7 @@ def test_a_cluster_does_not_shrink_to_one_zone(states, leaving, allowed):
     ids=["linked", "disconnected", "another cluster", "no active one goes", "the whole cluster"],
 )
 def test_a_key_store_protects_the_active_hsms_of_its_own_cluster(removal, store, allowed):
-    assert no_key_store(cluster_with(ACTIVE, DEGRADED), removal, Ok([store])).holds is allowed
+    assert no_key_store(cluster_with(ACTIVE, DEGRADED), removal, lambda: Ok([store])).holds is allowed
 
 
 @pytest.mark.parametrize(("state", "allowed"), [(ACTIVE, True), (DEGRADED, False)])
@@ -264,3 +264,7 @@ def test_equal_last_counts_of_a_busy_cluster_can_hide_a_gap():
 @pytest.mark.parametrize("new_ids", [(), (C,)], ids=["it is not ACTIVE yet", "it has no count yet"])
 def test_a_new_hsm_has_not_caught_up_before_it_is_counted(new_ids):
     assert not caught_up(new_ids, (A, B), Ok({A: samples(5), B: samples(5)}), NOW).holds
+
+
+def test_kms_is_not_asked_if_two_zones_keep_an_hsm():
+    assert no_key_store(cluster_with(ACTIVE, ACTIVE, ACTIVE), removing(HSMS[0]), pytest.fail).holds

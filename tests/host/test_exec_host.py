@@ -17,6 +17,7 @@ from hsmctl.host.client_host import ENDS_ON_HANG_UP, CommandResult
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer
+from hsmctl.host.rules.skipped_hosts import ConnectionLost
 
 PLAIN = ("env", "PATH=/usr/bin:/bin")
 
@@ -179,7 +180,8 @@ def test_a_lost_session_ends_its_programs_and_is_started_again(tmp_path: Path) -
     with closing(ExecHost("pod", counting(tmp_path, *PLAIN), soon())) as host:
         program = host.open_process(("cat",), soon())
         os.kill(int(sessions(tmp_path)[0]), 9)
-        assert program.receive(soon()) == b""
+        with pytest.raises(ConnectionLost):
+            program.receive(soon())
         assert host.run(("echo", "a"), b"", soon()).stdout == b"a\n"
     assert len(sessions(tmp_path)) == 2
     with pytest.raises(Unreachable):

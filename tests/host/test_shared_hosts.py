@@ -14,6 +14,7 @@ from hsmctl.base.errors import Unreachable
 from hsmctl.host.io import shared_hosts, ssh_transport
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.ssh_config import SshAddress
+from hsmctl.host.rules.skipped_hosts import ConnectionLost
 
 
 @pytest.fixture
@@ -80,7 +81,8 @@ def test_a_host_that_dies_is_noticed_while_its_program_may_still_be_silent(relay
         relay.drops_answers = True
         silence = 0.2
         connection.transport.keep_alive()
-        assert program.receive(time.monotonic() + ENDLESS) == b""
+        with pytest.raises(ConnectionLost):
+            program.receive(time.monotonic() + ENDLESS)
 
 
 def test_a_host_that_has_just_been_silent_is_not_waited_for_again(relay, tmp_path, monkeypatch):

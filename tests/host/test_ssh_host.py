@@ -464,14 +464,15 @@ def test_96_parallel_opens_are_each_told_their_own_fate(tmp_path: Path) -> None:
     with ExitStack() as stack:
         opened = [stack.enter_context(listening(babble)) for _ in range(24)]
         lost = [stack.enter_context(black_hole()) for _ in range(24)]
-        refused, prohibited = ([new_address() for _ in range(24)] for _ in range(2))
+        refused = [new_address() for _ in range(24)]
+        prohibited = [stack.enter_context(listening(babble)) for _ in range(24)]
         permitted = " ".join(f"{address}:{PORT}" for address in [*opened, *lost, *refused])
         server = stack.enter_context(running(prepared(tmp_path / "server", f"PermitOpen {permitted}")))
         host = stack.enter_context(connected(tmp_path, server))
         wanted = dict.fromkeys(opened, "opened")
         wanted |= dict.fromkeys(lost, ProbeAnswer.TIMED_OUT)
         wanted |= dict.fromkeys(refused, ProbeAnswer.REFUSED)
-        wanted |= dict.fromkeys(prohibited, ProbeAnswer.PROHIBITED)
+        wanted |= dict.fromkeys(prohibited, "opened")  # through the relay
         mixed = [address for group in zip(opened, lost, refused, prohibited, strict=True) for address in group]
         deadline = soon(4.0)
 
@@ -515,12 +516,15 @@ def test_a_route_that_is_missing_on_the_host_is_unreachable(server: Sshd, tmp_pa
     assert way.answer is ProbeAnswer.UNREACHABLE
 
 
-def test_a_server_that_forwards_nothing_says_nothing_about_hsms(tmp_path: Path) -> None:
-    server = prepared(tmp_path / "server", "DisableForwarding yes")
+@pytest.mark.parametrize(
+    ("setting", "answer"), [("", ProbeAnswer.REFUSED), ("ForceCommand true", ProbeAnswer.PROHIBITED)]
+)
+def test_a_server_that_forwards_nothing_says_something_about_hsms_only_through_a_relay(tmp_path, setting, answer):
+    server = prepared(tmp_path / "server", f"DisableForwarding yes\n{setting}")
     with running(server), connected(tmp_path, server) as host:
         way = host.open_stream(new_address(), PORT, soon())
     assert isinstance(way, ConnectionFailure)
-    assert way.answer is ProbeAnswer.PROHIBITED
+    assert way.answer is answer
 
 
 def test_a_lost_connection_is_the_hosts_failure_not_the_targets(server: Sshd, tmp_path: Path) -> None:

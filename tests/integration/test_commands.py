@@ -76,7 +76,8 @@ def test_an_operation_is_resumed_after_the_connection_was_lost(world, connection
 def test_a_renewal_reloads_and_a_new_key_restarts(world) -> None:
     world.do(APPLY)
     assert "reload nginx" in world.do("integration apply web --ca-key ca --ca-cert ca.pem").err
-    assert "restart nginx" in world.do("integration apply web --key tls --self-signed").err
+    assert "give --ca-key" in world.do("integration apply web --key tls --self-signed", 5).err
+    assert "restart nginx" in world.do("integration apply web --key tls --ca-key ca --ca-cert ca.pem").err
     assert f"{WEB}/ec.crt" not in world.host.files
 
 

@@ -292,7 +292,7 @@ def test_a_renewal_takes_the_newest_certificate_of_its_own_ca(web) -> None:
     assert "--ca-cert" in web.do(renew, 5).err
     for days in (100, 200):
         web.do(f"key selfsign second --subject CN=Second --ca --days {days} --out {days}.pem")
-    web.do(f"{RENEW} --days 3650")
+    web.do(f"{RENEW} --days 3650 --allow-break test")
     assert "for 100 days" in web.do(f"{renew} --ca-cert 100.pem").err
     web.do("key cert import 200.pem --key second")
     web.do(renew)

@@ -49,7 +49,7 @@ def test_a_request_cannot_make_itself_a_ca_and_its_common_name_becomes_a_host(wo
     openssl(
         "req -newkey ed25519 -nodes -keyout k -subj /CN=a.test -addext basicConstraints=CA:TRUE -outform der -out a"
     )
-    data = world.ok("key", "issue", "issuing", "a", "-o", "json").document["data"]
+    data = world.ok("key", "issue", "issuing", "a", "--for", "server", "-o", "json").document["data"]
     assert (data["certificate"]["authority"], data["names"]) == (False, ["a.test"])
 
 
@@ -102,13 +102,13 @@ def test_a_stored_certificate_serves_both_tls_uses(world, purpose):
     [
         ("extendedKeyUsage=serverAuth,clientAuth", "", "client use, which was left out"),
         ("extendedKeyUsage=serverAuth,clientAuth", "--for client", "issue it with --for server --for client"),
-        ("extendedKeyUsage=codeSigning", "", "issue it with --for code-signing"),
+        ("extendedKeyUsage=codeSigning", "--for server", "issue it with --for code-signing"),
         ("extendedKeyUsage=serverAuth,timeStamping", "", "timeStamping, which hsmctl does not issue"),
         ("keyUsage=digitalSignature,nonRepudiation", "", "nonRepudiation, which hsmctl does not issue"),
         ("tlsfeature=status_request", "", "tlsfeature, which hsmctl does not issue"),
-        ("basicConstraints=CA:TRUE", "", "this CA does not permit --for ca"),
+        ("basicConstraints=CA:TRUE", "--for server", "this CA does not permit --for ca"),
         ("extendedKeyUsage=clientAuth", "--for client --for server", "lacks serverAuth, which the certificate permits"),
-        ("keyUsage=nonRepudiation", "", "lacks digitalSignature, which the certificate permits"),
+        ("keyUsage=nonRepudiation", "--for server", "lacks digitalSignature, which the certificate permits"),
         ("keyUsage=digitalSignature,keyCertSign", "", "keyCertSign, which only --for ca gives"),
         ("subjectAltName=DNS:a.test", "--host b.test", "a.test; to keep them, omit --host"),
         ("crlDistributionPoints=URI:http://a/1", "--crl-url http://a/2", "crlDistributionPoints, which was changed"),
@@ -134,14 +134,14 @@ def test_a_request_that_gets_what_it_asks_for_has_no_warning(world):
 
 def test_a_request_for_code_signing_without_a_host_is_told_its_option(world):
     openssl("req -newkey ed25519 -nodes -keyout k -subj /O=Releases -addext extendedKeyUsage=codeSigning -out code.csr")
-    world.key("issue issuing code.csr", ExitCode.USAGE, "give --for code-signing")
+    world.key("issue issuing code.csr", ExitCode.CONFLICT, "code.csr --for code-signing")
 
 
 @pytest.mark.parametrize(
     ("extensions", "options"),
     [
         (["basicConstraints=CA:TRUE,pathlen:2"], "--for ca"),
-        (["basicConstraints=CA:TRUE,pathlen:2", "extendedKeyUsage=serverAuth"], ""),
+        (["basicConstraints=CA:TRUE,pathlen:2", "extendedKeyUsage=serverAuth"], "--for server"),
         (["basicConstraints=CA:TRUE,pathlen:0", "extendedKeyUsage=codeSigning,clientAuth"], "--for ca --for client"),
         (["2.5.29.32=DER:300c300406022a03300406022a04"], ""),  # the policies 1.2.3 and 1.2.4
         (["crlDistributionPoints=URI:http://a.test/1.crl,URI:http://b.test/1.crl"], ""),

@@ -207,7 +207,7 @@ def test_an_unreachable_client_is_unknown_and_hides_no_other(tmp_path: Path) -> 
 def test_a_probe_without_a_result_does_not_confirm_the_static_verdict(tmp_path: Path) -> None:
     world, hosts = prepared_world("transit")
     hosts.answers = dict.fromkeys(("hsm-1", "hsm-2", "hsm-3"), ProbeAnswer.PROHIBITED)
-    assert rows(world, tmp_path)["data"]["exit"] == ExitCode.UNKNOWN
+    assert rows(world, tmp_path, "--method", "channel")["data"]["exit"] == ExitCode.UNKNOWN
 
 
 def test_without_static_analysis_the_probe_decides_and_a_warning_says_why(tmp_path: Path) -> None:

@@ -27,14 +27,14 @@ def prepared(name: str) -> tuple[World, Connection, dict[str, Any]]:
     world = World()
     cluster = replace(cluster_of(document), tags={"Name": "lab"})
     world.plane.held = {cluster.cluster_id: cluster}
+    world.consoles.cluster.addresses = tuple(hsm.address for hsm in cluster.hsms)
     world.network = SnapshotNetwork(document["snapshot"])
     entry = ClientEntry(name="app1", source=_source(load(document).clients[0]))
     return world, world.hsmctl(replace(lab_context(), clients=(entry,))), document
 
 
 async def test_a_way_that_is_open_is_drawn_hop_by_hop() -> None:
-    world, connection, document = prepared("same-vpc")
-    world.consoles.cluster.addresses = tuple(hsm.address for hsm in cluster_of(document).hsms)
+    _, connection, document = prepared("same-vpc")
     async with staged(connection, (120, 40)) as stage:
         await stage.press("n")
         await stage.settle()
@@ -47,8 +47,7 @@ async def test_a_way_that_is_open_is_drawn_hop_by_hop() -> None:
 
 @pytest.mark.parametrize("checked_count", [0, 1])
 async def test_a_client_without_a_source_is_named(checked_count) -> None:
-    world, connection, document = prepared("same-vpc")
-    world.consoles.cluster.addresses = tuple(hsm.address for hsm in cluster_of(document).hsms)
+    world, connection, _ = prepared("same-vpc")
     clients = (*connection.context.clients[:checked_count], ClientEntry(name="app2", host="app2"))
     async with staged(world.hsmctl(replace(connection.context, clients=clients)), (120, 40)) as stage:
         await stage.press("n")
@@ -309,3 +308,13 @@ async def test_a_small_screen_fills_the_path_with_hops_that_pass() -> None:
     async with staged(connection, (80, 22)) as stage:
         await stage.press("n")
         await stage.sees("other hops", "Transit route")
+
+
+async def test_a_fault_of_the_client_is_shown_although_its_path_is_open() -> None:
+    world, connection, _ = prepared("same-vpc")
+    world.consoles.cluster.addresses = ("10.9.9.9",)
+    async with staged(connection, (120, 40)) as stage:
+        await stage.press("n")
+        await stage.sees_line("× CLIENT FAULT", "app1 is configured for 10.9.9.9", ". Its path is open.")
+        await stage.sees_line("Next", "hsmctl client configure app1")
+        await stage.sees_line("Client", "× has a fault")

@@ -60,7 +60,7 @@ def problems(known, **changes):
         ([LOST], ["critical"]),
         ([PROXY], ["unknown"]),
         ([None], ["unknown"]),
-        ([ProbeAnswer.PROHIBITED], ["unknown"]),
+        ([ProbeAnswer.PROHIBITED], []),
         ([LOST, GOOD], []),
         ([None, GOOD], []),
         ([GOOD, None], ["unknown"]),
@@ -82,12 +82,12 @@ def test_the_failures_of_a_client_are_one_problem_with_the_worst_sign():
 
 
 @pytest.mark.parametrize(
-    ("error", "is_private"), [(TimedOut, True), (ConnectionLost, True), (Denied, True), (Unreachable, False)]
+    ("error", "privacy"), [(TimedOut, []), (ConnectionLost, []), (Denied, [True]), (Unreachable, [False])]
 )
-def test_a_probe_that_this_machine_could_not_make_is_not_shared(error, is_private):
+def test_a_probe_that_this_machine_could_not_make_is_not_shared(error, privacy):
     pair = ProbePair("app1", ProbeTarget(FIRST.hsm_id, FIRST.address, 2223))
-    (observation,) = probes_to_store([(pair, Failed(error("app1", "no answer")))], [], NOW)
-    assert observation.is_private is is_private
+    stored = probes_to_store([(pair, Failed(error("app1", "no answer")))], [], NOW)
+    assert [observation.is_private for observation in stored] == privacy
 
 
 def test_a_port_that_no_client_needs_is_no_problem():

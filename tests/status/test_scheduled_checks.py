@@ -13,7 +13,7 @@ from support.status.alarms import firing
 from support.status.scheduled_world import ScheduledWorld
 from support.world import ACCOUNT, CLUSTER, REGION, World
 
-from hsmctl.base.errors import Denied
+from hsmctl.aws.errors import IamDenial
 
 TOPIC = f"arn:aws:sns:{REGION}:{ACCOUNT}:pager"
 SERVE = ("metrics", "serve", "--listen", "127.0.0.1:0", "--count", "1", "--cloudwatch")
@@ -83,7 +83,7 @@ def test_one_hsm_raises_no_alarm_about_its_key_check(world):
 def test_a_failed_publication_is_an_error_and_the_file_is_written(world, tmp_path):
     assert world.run(*SERVE).code == 0
     assert world.received
-    world.error = Denied("cloudwatch:PutMetricData", "not authorized")
+    world.error = IamDenial("cloudwatch:PutMetricData", "not authorized")
     assert world.run(*SERVE).code == 4
     ran = world.run("metrics", "write", str(tmp_path / "a.prom"), "--cloudwatch")
     assert ran.code == 4

@@ -41,7 +41,7 @@ def test_a_healthy_cluster_has_no_problems_in_the_output() -> None:
         "Not checked: each key and user, client hosts, some certificates (add --all)\n"
     )
     row = status(world(), "-o", "wide").out.splitlines()[3]
-    assert all(part in row for part in ("ACTIVE", "3/3 a:1 b:1 c:1", "✓ 5", "✓ 4 h"))
+    assert all(part in row for part in ("ACTIVE", "3/3", "a:1 b:1 c:1", "✓ 5", "✓ 4 h"))
 
 
 def test_the_worst_cluster_is_first_with_reason_and_next_step() -> None:
@@ -95,7 +95,7 @@ def test_status_shows_what_the_last_sync_check_found_and_says_what_it_did_not_as
     assert "hsmctl_last_sync_check_time_seconds" in _metrics(here)
     ran = status(here, "--host")
     assert ran.code == ExitCode.NO
-    assert "only counted keys (add --all)" in ran.out
+    assert "Not checked: each key, the hosts' set-up, some certificates (add --all)" in ran.out
 
 
 def _metrics(here: World) -> str:

@@ -10,7 +10,7 @@ from datetime import datetime
 
 import click
 
-from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster import Cluster, ClusterState, zone_counts_text
 from hsmctl.aws.errors import NOT_ENABLED, RegionNotEnabled, UnknownCredentials
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok
@@ -117,18 +117,13 @@ def _list_lines(rows: tuple[ClusterRow, ...], page: Page) -> list[str]:
         Column(title="REGION", cell=lambda row: row.region, wide=one_region),
         Column(title="STATE", cell=lambda row: row.state.upper()),
         Column(title="HSMS", cell=_hsms_cell, right=True),
-        Column(title="AZS", cell=lambda row: _zone_counts_text(row.zones)),
+        Column(title="AZS", cell=lambda row: zone_counts_text(row.zones)),
         Column(title="TYPE", cell=lambda row: row.hsm_type),
         Column(title="MODE", cell=lambda row: row.mode),
         Column(title="AGE", cell=lambda row: age(page.now, row.created), right=True),
         Column(title="MESSAGE", cell=lambda row: row.message or "", wide=True),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
-
-
-def _zone_counts_text(zones: Mapping[str, int]) -> str:
-    """Format the number of HSMs in each zone, by the zone's last letter: `a:1 b:1 c:1`."""
-    return " ".join(f"{zone[-1:]}:{count}" for zone, count in zones.items())
 
 
 LIST: View[tuple[ClusterRow, ...]] = View(

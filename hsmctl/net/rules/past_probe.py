@@ -11,9 +11,10 @@ from datetime import datetime
 from functools import partial
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
-from hsmctl.base.errors import Denied, UsageError
+from hsmctl.base.errors import Denied, TimedOut, UsageError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeResult
+from hsmctl.host.rules.skipped_hosts import HostDown, SessionFailure
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.probe_verdict import judge_probe
 from hsmctl.state.rules.note_values import StoredProbe
@@ -24,6 +25,8 @@ from hsmctl.state.rules.roster import LONGEST_REPLACEMENT, Roster
 
 _LASTING_ERRORS = (Denied, UsageError)
 """The errors of this machine's key or settings. They keep it from every probe until somebody acts."""
+_PASSING_ERRORS = (SessionFailure, TimedOut, HostDown)
+"""The errors that say nothing beyond their own run. A host that is down may be stopped on purpose."""
 TLS_FAILURES = (ProbeAnswer.OPEN_TLS_UNTRUSTED, ProbeAnswer.OPEN_TLS_TIMED_OUT, ProbeAnswer.OPEN_NO_TLS)
 BY_CONNECTION = "cloudhsm-cli connected"
 """The stored `why` of a path that was not probed, but used by a successful connection."""
@@ -190,9 +193,10 @@ def probes_to_store(
     earlier = {probe.subject: probe for probe in past_probes(stored_observations)}
     for pair, outcome in results:
         probe = _past_probe(pair, outcome, now)
-        is_refused = isinstance(outcome, Failed) and isinstance(outcome.error, _LASTING_ERRORS)
-        if not (probe.answer or is_refused):
+        error = outcome.error if isinstance(outcome, Failed) else None
+        if isinstance(error, _PASSING_ERRORS) or not (probe.answer or error):
             continue  # no path was tested
+        is_refused = isinstance(error, _LASTING_ERRORS)
         if pair.target.port == PORTS[0] and _supersedes(probe, earlier.get(probe.subject)):
             yield probe.to_observation(Whose.OBSERVER if is_refused else Whose.HOST)
 

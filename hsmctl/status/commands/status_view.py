@@ -12,6 +12,7 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import NamedTuple
 
+from hsmctl.aws.cluster import zone_counts_text
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command, join_text, parts_of
 from hsmctl.base.evidence import Grade
@@ -257,6 +258,7 @@ def _cluster_table(rows: Sequence[ClusterStatusRow], page: Page) -> list[str]:
         Column(title="REGION", cell=lambda row: row.region, wide=len({row.region for row in rows}) < 2),
         Column(title="STATE", cell=_state_cell, wide=all(_state_cell(row) == "ACTIVE" for row in rows)),
         Column(title="HSMS", cell=_hsms_cell),
+        Column(title="AZS", cell=lambda row: zone_counts_text(row.zones), wide=True),
         *(
             Column(
                 title=_TITLES.get(topic, topic.upper()),

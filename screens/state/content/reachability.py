@@ -235,8 +235,8 @@ class Reachability:
         clients = {paths.name for paths in client_paths}
         problem = self.client_problem(worst)
         if problem and rank(problem.mark) < rank(mark):
-            path_note = "" if mark in _WORDS else " Its path is open."
-            return problem.mark, "client fault", sentence(problem.summary or problem.says) + path_note
+            path_note = "" if mark in _WORDS else ". Its path is open."
+            return problem.mark, "client fault", sentence(problem.summary or problem.says).removesuffix(".") + path_note
         if mark not in _WORDS:
             client_words = _name_or_all(list(clients), "clients")
             hsm_words = _name_or_all(hsms, "HSMs")

@@ -184,7 +184,7 @@ def _cells(reachability: Reachability, pair: PairResult, line: HopLine) -> Seque
         if kind is HopKind.HSM:
             request_cell = sign(problem.mark), (f" {problem.brief}", role(problem.mark))
     if kind is HopKind.CLIENT and (problem := reachability.client_problem(pair)):
-        request_cell = sign(problem.mark), (" failed its last test", role(problem.mark))
+        request_cell = sign(problem.mark), (" has a fault", role(problem.mark))
         reply_cell = sign(Mark.UNPROVEN), (" not known", TextRole.MUTED)
     return ((_HOPS[kind][0], kind_role),), ((name.replace("|", ", "), TextRole.MUTED),), request_cell, reply_cell
 
