@@ -51,11 +51,14 @@ def break_service(service, fault):
     "service", [pytest.param(name, marks=() if name == "kms" else pytest.mark.slow) for name in SERVICES]
 )
 def test_a_job_finishes_or_its_step_fits_the_cause(lab, service, fault):
+    run = partial(hsmctl, codes=range(ExitCode.BUG), prepare=partial(break_service, service, fault))
     stopped_jobs = []
     for job in JOBS:
-        ran = hsmctl(f"{job} --timeout 60s", range(ExitCode.BUG), prepare=partial(break_service, service, fault))
+        ran = run(f"{job} --timeout 60s")
         if ran.code:
             stopped_jobs.append(job)
+            if step := re.search(r"next: hsmctl (net explain .*)", ran.text):
+                ran = run(step[1])
             assert bool(ABOUT_IAM.search(ran.text)) == (fault == "denies"), f"{job}\n{ran.text}"
     if service == "kms":
         assert stopped_jobs == [JOBS[2], "status"]

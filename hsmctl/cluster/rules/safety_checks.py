@@ -409,8 +409,11 @@ def existing_hsms(cluster: Cluster, zone: str | None = None) -> tuple[Hsm, ...]:
 
 
 def unreadable(base: Precondition, failed: Failed) -> Precondition:
-    """Return the check `base` with the result unknown, and with the failed read as its reason."""
-    return replace(base, holds=False, unknown=True, why=str(failed.error))
+    """Return the check `base` with the result unknown, and with the failed read's reason and step."""
+    fix = failed.error.hint
+    if fix and base.waiver:
+        fix += "; or " + waive(base.waiver)
+    return replace(base, holds=False, unknown=True, why=str(failed.error), fix=fix or base.fix)
 
 
 def equal_counts(

@@ -10,10 +10,13 @@ not be an IAM permission, because no policy in the caller's account shows anothe
 from collections.abc import Sequence
 from dataclasses import replace
 
+from hsmctl.aws.denials import denial_hint
+from hsmctl.base.command import Command
 from hsmctl.base.settings.hints import access_hint
 from hsmctl.base.text_format import list_names
 from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding
+from hsmctl.net.rules.missing_data import ACTIONS
 
 _UNREAD = (FindingCode.PERMISSION_GAP, FindingCode.CROSS_ACCOUNT_OPAQUE)
 """The codes of findings about missing data: it was not read, or it is in another account or region."""
@@ -23,7 +26,7 @@ def add_reason(accounts: Accounts, finding: NetFinding, client_place: str = "") 
     """Return a finding about missing data with the reason added; return other findings unchanged.
 
     A finding that names an IAM `action` gets the reason why that action returned no data. If AWS denied the action,
-    that is all.
+    the fix is to allow it, and that is all.
 
     Otherwise the resources that it concerns are tried in order: its `evidence`, and then those because of which the
     action's whole section was dropped (`hidden_ids`). The first that has a hidden owner decides. If that account's id
@@ -41,8 +44,11 @@ def add_reason(accounts: Accounts, finding: NetFinding, client_place: str = "") 
     if finding.action:
         reason = accounts.why_unread(finding.action, finding.evidence)
         finding = replace(finding, sentence=f"{finding.sentence} Reason: {reason}.")
-    if finding.action in accounts.denied_actions:
-        return finding
+        if finding.action in accounts.denied_actions:
+            allow = f"allow {finding.action} in IAM: " + Command("iam policy", "viewer", cluster=None)
+            return replace(finding, fix=denial_hint(reason, allow))
+        if finding.action in map(ACTIONS.get, accounts.failed_sections):
+            finding = replace(finding, fix="read the network again when AWS answers")
     candidates = [*finding.evidence, *accounts.hidden_ids.get(finding.action, ())]
     if finding.code is FindingCode.PERMISSION_GAP and not finding.action:  # the client's security groups are unknown
         candidates.append(client_place)
