@@ -207,6 +207,17 @@ def test_a_repair_names_what_it_discards(web, file, old, new, values, words) -> 
     assert web.host.files[path] == original
 
 
+@pytest.mark.parametrize(("file", "old"), [("openssl.cnf", "activate = 1"), ("rsa.crt", "")])
+def test_a_discarded_edit_is_kept_in_a_copy_for_root(web, file, old) -> None:
+    edit(web, f"{WEB}/{file}", old, "activate = marker\n")
+    said = web.do("integration apply web").err
+    (path,) = (path for path in web.host.files if ".edited-" in path)
+    assert f"a copy is kept in {path}" in said
+    assert "activate = marker" in web.host.files[path].content
+    assert web.host.files[path].mode == 0o600
+    assert web.problems() == {}
+
+
 def test_an_added_variable_is_lost_only_on_request(web) -> None:
     path = f"{WEB}/environment"
     original = web.host.files[path]

@@ -8,7 +8,7 @@ from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.integration.rules.deletion_warnings import guard_services
 
 APPLY = f"integration apply web --product nginx --server-name a.test --key tls --self-signed --crypto-user {USER}"
-BREAKS = ("key delete tls --pair --now unused", "key rename tls other", "key set tls id=0a0b")
+BREAKS = ("key delete tls --pair --now unused", "key rename tls other", "key set tls id=0a0b", "key set tls sign=false")
 
 
 def failed_checks(world, action, cluster_id=None, key_label="", *, is_redundant=False, **inputs):
@@ -37,7 +37,13 @@ def test_a_key_in_use_keeps_its_name_until_the_server_has_given_it_up(world, lin
 
 
 @pytest.mark.parametrize(
-    "line", ["key disable tls", "key rotate tls --label next", "key delete 'pkcs11:object=tls;type=public' --now x"]
+    "line",
+    [
+        "key disable tls",
+        "key set tls decrypt=false",
+        "key rotate tls --label next",
+        "key delete 'pkcs11:object=tls;type=public' --now x",
+    ],
 )
 def test_other_changes_of_a_key_in_use_go_on(world, line):
     world.do(APPLY)

@@ -5,12 +5,17 @@ from dataclasses import replace
 
 import pytest
 from support.command_run import hsmctl
+from support.host.memory_clients import ADMIN_PASSWORD
 from support.sync.applications import context_with_passwords, hold_keys, owned_key, stored_password
 from support.world import CLUSTER, World
 
+from hsmctl.access.user import UserAccounts
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.host.approval import AdminAccess
 from hsmctl.sync.rules.listing.hsm_listings import as_key
 
 OWN = owned_key(1, "tls", "crypto_user")
@@ -252,3 +257,19 @@ def test_an_approver_is_deleted_only_after_a_listing_as_that_user(world, tmp_pat
     assert ran.code == (ExitCode.CONFLICT if is_refused else ExitCode.OK)
     assert ("user change-password payments" in ran.out) is is_refused
     assert run(world, tmp_path, "user delete payments --dry-run --allow-break left", *stored).code == ExitCode.OK
+
+
+def test_at_a_terminal_the_password_of_an_approver_is_asked_for(world, tmp_path):
+    dual_control(world, registered=["payments"])
+    prompts = []
+
+    def ask(prompt):
+        prompts.append(prompt)
+        return Secret(ADMIN_PASSWORD)
+
+    connection = world.hsmctl(context_with_passwords(tmp_path, "admin"), ask=ask, folder=tmp_path)
+    with asking(Asking.MISSED_KEY):
+        plan = connection.use(UserAccounts).plan_delete(
+            world.plane.held[CLUSTER], AdminAccess(cluster_id=CLUSTER), "payments"
+        )
+    assert (len(prompts), plan.unmet) == (1, ())

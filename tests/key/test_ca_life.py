@@ -20,9 +20,24 @@ from support.token.softhsm_token import MODULE, PASSWORD, USER
 
 pytestmark = pytest.mark.extended
 
+VALIDATOR = """
+import java.security.cert.*;
+import java.util.*;
+public class Validate {
+    public static void main(String[] arguments) throws Exception {
+        var factory = CertificateFactory.getInstance("X.509");
+        var chain = new ArrayList<Certificate>(factory.generateCertificates(System.in));
+        var root = new TrustAnchor((X509Certificate) chain.remove(2), null);
+        var parameters = new PKIXParameters(Set.of(root));
+        parameters.setRevocationEnabled(false);
+        CertPathValidator.getInstance("PKIX").validate(factory.generateCertPath(chain), parameters);
+    }
+}
+"""
+
 
 class WalkWithApplications(CaWalk):
-    """Also asks keytool for the chains that Java gives jarsigner, and curl for a handshake with the server's file."""
+    """Also asks Java for its verdict and the chains that it gives jarsigner, and curl for a handshake."""
 
     def token_verdicts(self) -> set[str]:
         verdicts = super().token_verdicts()
@@ -34,6 +49,13 @@ class WalkWithApplications(CaWalk):
             for number, root in self.recent_roots()
             if self.verifies(chains[name].encode(), chains[name].encode(), root)
         }
+
+    def device_verdicts(self, device, issuing, root) -> set[str]:
+        Path("Validate.java").write_text(VALIDATOR)
+        chain = as_pem([device, issuing, root])
+        ran = subprocess.run(["java", "Validate.java"], input=chain, capture_output=True, check=False)
+        assert not ran.returncode or b"CertPathValidatorException" in ran.stderr, ran.stderr
+        return super().device_verdicts(device, issuing, root) | (set() if ran.returncode else {"Java's device"})
 
     def server_verdicts(self, served: bytes) -> set[str]:
         Path("served.pem").write_bytes(served)

@@ -13,6 +13,7 @@ from support.key.holders import Holder, hosts, purposes
 from support.world import NOW
 
 from hsmctl.base.errors import Conflict
+from hsmctl.key.io.ca_identity import CaIdentity
 from hsmctl.key.io.certificates import extension, is_authority, new_certificate
 from hsmctl.key.io.continuity import Continuity
 from hsmctl.key.io.issuing import CheckedRequest
@@ -130,3 +131,21 @@ def test_a_chain_that_this_machine_trusts_is_not_replaced_by_another(tmp_path, m
     monkeypatch.setenv("SSL_CERT_FILE", str(store))
     old, new = LEAF.certificate(PUBLIC_ROOT), LEAF.certificate(STAGING_ROOT)
     assert needs_override(old, new, after=[STAGING_ROOT.certificate()]) == is_refused
+
+
+@pytest.mark.parametrize("stays_ca", [True, False])
+def test_a_trusted_root_is_renewed_without_an_override_but_a_pinned_server_is_not(tmp_path, monkeypatch, stays_ca):
+    old = PUBLIC_ROOT.certificate(None, hosts("a.test"), without=[x509.KeyUsage])
+    limit = x509.BasicConstraints(ca=stays_ca, path_length=None)
+    new = PUBLIC_ROOT.certificate(None, hosts("a.test"), limit, without=[x509.KeyUsage], days=900)
+    assert not needs_override(old, new)
+    (tmp_path / "roots.pem").write_bytes(old.public_bytes(Encoding.PEM))
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "roots.pem"))
+    assert needs_override(old, new) != stays_ca
+
+
+def test_policies_that_only_the_request_names_are_pointed_out():
+    requested = {value.oid: (value, False) for value in (POLICY, MAPPINGS)}
+    (warning,) = CaIdentity(subject=NAME).new_policy_warnings(requested)
+    assert "the policy 1.2.3 and policy mappings" in warning
+    assert not list(CaIdentity(subject=NAME, limits=requested).new_policy_warnings(requested))

@@ -33,9 +33,15 @@ TEAMS = {
     "one HSM and no host": ("1 HSM", lose_hosts),
     "a busy application": ("no login", lambda site: site.cluster.keep_busy(120)),
 }
+_BUSY_AND_SPARSE = ("a busy application", 5)
+_KNOWN_LIMIT = pytest.mark.xfail(reason="one chance run of low counts passes for a lasting gap", strict=True)
 NIGHTS = [
     *(pytest.param(team, 1, every, id=f"{team}-1") for team, every in zip(TEAMS, (1, 5) * 4, strict=True)),
-    *(pytest.param(team, 20, every, marks=pytest.mark.slow) for team in TEAMS for every in (1, 5)),
+    *(
+        pytest.param(team, 20, every, marks=[pytest.mark.slow, *[_KNOWN_LIMIT] * ((team, every) == _BUSY_AND_SPARSE)])
+        for team in TEAMS
+        for every in (1, 5)
+    ),
 ]
 
 

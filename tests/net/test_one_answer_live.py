@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from support.forked_runs import hsmctl
+from support.forked_runs import data, hsmctl
 from support.host import cut_session
 from support.lab.rehearsal import rehearsal
 
@@ -75,7 +75,8 @@ def connected_hsms(lab):
 )
 def test_the_answers_agree_and_their_steps_end_the_fault(lab, kind, fault):
     with host_with(lab, kind):
-        hsmctl(f"lab fault inject {fault}")
+        where = f"--hsm {data('hsm list', '[0].hsm_id')}" * (fault == "net-certificate")
+        hsmctl(f"lab fault inject {fault} {where}")
         try:
             is_served = connected_hsms(lab) == HSM_COUNT
             check = hsmctl("client check", ANY)

@@ -94,6 +94,23 @@ def test_trails_alarms_and_audit_logs_are_read(aws: EmulatedAws) -> None:
         records.audit_log("cluster-bbbbbbbbbbb")
 
 
+@pytest.mark.parametrize("is_muted", [True, False])
+def test_a_muted_alarm_notifies_nobody(aws: EmulatedAws, is_muted) -> None:
+    def client(service, _):
+        made = aws.client(service)
+        if service == "cloudwatch":
+            alarm = {"AlarmName": "a", "Namespace": "AWS/CloudHSM", "MetricName": "HsmUnhealthy", "Period": 60}
+            alarm |= {"AlarmActions": [f"arn:aws:lambda:{REGION}:{ACCOUNT}:function:page"]}
+            rules = {"AlarmMuteRuleSummaries": [{"Status": "ACTIVE"}] * is_muted}
+            return SimpleNamespace(
+                describe_alarms=lambda **_: {"MetricAlarms": [alarm]}, list_alarm_mute_rules=lambda **_: rules
+            )
+        return made
+
+    (alarm,) = AwsAccountRecords(with_clients(client)).alarms()
+    assert ["mute rule" in recipient.problem for recipient in alarm.recipients] == [is_muted]
+
+
 def test_a_bucket_that_deletes_early_is_seen(aws: EmulatedAws, tmp_path: Path) -> None:
     s3 = aws.client("s3")
     rule = {"ID": "short", "Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 30}}

@@ -19,7 +19,7 @@ from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster
 from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbePair, ProbeResult, ProbeTarget
 from hsmctl.host.rules.serving import judge_serving
-from hsmctl.host.rules.skipped_hosts import ConnectionLost
+from hsmctl.host.rules.skipped_hosts import ConnectionLost, NoShell
 from hsmctl.net.rules.finding import Direction, FindingCode, make_finding
 from hsmctl.net.rules.past_probe import probes_to_store
 from hsmctl.status.rules.client_findings import has_reached_all
@@ -82,7 +82,8 @@ def test_the_failures_of_a_client_are_one_problem_with_the_worst_sign():
 
 
 @pytest.mark.parametrize(
-    ("error", "privacy"), [(TimedOut, []), (ConnectionLost, []), (Denied, [True]), (Unreachable, [False])]
+    ("error", "privacy"),
+    [(TimedOut, []), (ConnectionLost, []), (Denied, [True]), (Unreachable, [False]), (NoShell, [False])],
 )
 def test_a_probe_that_this_machine_could_not_make_is_not_shared(error, privacy):
     pair = ProbePair("app1", ProbeTarget(FIRST.hsm_id, FIRST.address, 2223))

@@ -21,7 +21,7 @@ from hsmctl.cli.table import Column
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View, list_view
 from hsmctl.token.login import RefusedLogin
-from hsmctl.token.rules.login_advice import unanswered_error, unknown_refusal
+from hsmctl.token.rules.login_advice import NO_ANSWER, unanswered_error, unknown_refusal
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,14 +82,18 @@ def _login_rows(logins: Sequence[RefusedLogin]) -> tuple[LoginRow, ...]:
 
 def _reset_lines(logins: tuple[LoginRow, ...], _: Page) -> list[str]:
     return [
-        f"Cleared the failed login of {row.user} on {row.realm} (rejected by {row.refused_by}); the next command "
+        f"Cleared the failed login of {row.user} on {row.realm} ({_cause(row)}); the next command "
         "will try the PIN again"
         for row in logins
     ]
 
 
+def _cause(row: LoginRow) -> str:
+    return "it got no answer" if row.refused_by == NO_ANSWER else f"rejected by {row.refused_by}"
+
+
 _COLUMNS: tuple[Column[LoginRow], ...] = (
-    Column(title="", cell=lambda _: Mark.BAD.glyph),
+    Column(title="", cell=lambda row: (Mark.UNREADABLE if row.refused_by == NO_ANSWER else Mark.BAD).glyph),
     Column(title="USER", cell=lambda row: row.user),
     Column(title="CLUSTER OR TOKEN", cell=lambda row: row.realm, shrinks=True),
     Column(title="REJECTED BY", cell=lambda row: row.refused_by, shrinks=True),

@@ -32,7 +32,7 @@ REMOVED = "integration-removed"
 MASTER_KEY_SEEN = "master-key-seen"
 """The kind of the journal record that an inspection has found a new master key of an Oracle database."""
 _KEY_ACTIONS = (KeyAction.DELETE_KEY, KeyAction.CHANGE_KEY)
-_USES_OF_SERVICES = ("sign", "decrypt", "encrypt")
+_USES_OF_SERVICES = {ObjectClass.PRIVATE: ("sign",), ObjectClass.SECRET: ("encrypt", "decrypt")}
 _RISKY_ACTIONS = (
     *_KEY_ACTIONS,
     KeyAction.UNSHARE_KEY,
@@ -99,7 +99,8 @@ def _is_lasting_break(plan: Plan, step: Step, record: _Record | None) -> bool:
 def _ends_use(step: Step) -> bool:
     """Return whether a change renames a key, or turns off a use that services need and is no `key disable`."""
     attributes = attributes_of_inputs(step.inputs)
-    turns_off_use = any(attributes.get(use) is False for use in _USES_OF_SERVICES)
+    uses = _USES_OF_SERVICES.get(key_of_inputs(step.inputs).identity.object_class, ())
+    turns_off_use = any(attributes.get(use) is False for use in uses)
     return not {"label", "id"}.isdisjoint(attributes) or (turns_off_use and not ChangeInputs.of(step.inputs).why)
 
 

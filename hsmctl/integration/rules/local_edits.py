@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from difflib import SequenceMatcher
 from hashlib import sha256
+from itertools import starmap
 from pathlib import PurePosixPath
 
 from hsmctl.base.findings import Finding
@@ -81,27 +82,45 @@ class LocalEdits:
             if edit.overrides_site and edit.merged:
                 yield f"this keeps {edit}, and does not restore hsmctl's own lines there"
             elif not (edit.overrides_site or edit.merged):
-                copy_note = f"; a copy is kept in {self._copy_of(edit).path}" if self.after else ""
+                copy_note = self._copy_note(edit.path, self._edited_text(edit))
                 yield f"this deletes {edit}, which hsmctl did not write{copy_note}"
+        for path, text in self._edited_certificates().items():
+            says = f"this discards the certificates that somebody put into {path}; --cert FILE installs them"
+            yield says + self._copy_note(path, text)
         for part in own_parts(self.before, self.host_files):
             text = self.host_files.get(part.path, HostFile()).content
-            if part.path.endswith(".crt") and text not in ("", part.content):
-                yield f"this discards the certificates that somebody put into {part.path}; --cert FILE installs them"
-            elif part.path.endswith("environment") and (names := _edited_variables(part.content, text)):
+            if part.path.endswith("environment") and (names := _edited_variables(part.content, text)):
                 yield f"this discards what somebody set for {list_names(names)} in {part.path}"
 
     def copies(self) -> dict[str, OwnFile]:
-        """Return a copy, by its path, of each file or block whose edits an update deletes."""
-        lost = (edit for edit in self._edits() if self.after and not (edit.overrides_site or edit.merged))
-        return {copy.path: copy for copy in map(self._copy_of, lost)}
+        """Return a copy, by its path, of each file or block whose edits an update deletes; never of the PIN's file."""
+        texts = {
+            edit.path: self._edited_text(edit) for edit in self._edits() if not (edit.overrides_site or edit.merged)
+        }
+        texts |= self._edited_certificates()
+        return {copy.path: copy for copy in starmap(self._copy_of, texts.items())} if self.after else {}
 
-    def _copy_of(self, edit: LocalEdit) -> OwnFile:
-        """Only root may read it, and its name is one that no server includes."""
+    def _edited_certificates(self) -> dict[str, str]:
+        """Return the text of each certificate file that somebody has changed, by its path."""
+        return {
+            part.path: text
+            for part in own_parts(self.before, self.host_files)
+            if part.path.endswith(".crt")
+            and (text := self.host_files.get(part.path, HostFile()).content) not in ("", part.content)
+        }
+
+    def _edited_text(self, edit: LocalEdit) -> str:
         parts = {
             part.path: part for version in (self.before, self.after) for part in own_parts(version, self.host_files)
         }
-        text = "".join(self._installed_lines(parts[edit.path]).values())
-        name = f"{PurePosixPath(edit.path).name}.edited-{sha256(text.encode(errors='surrogateescape')).hexdigest()[:8]}"
+        return "".join(self._installed_lines(parts[edit.path]).values())
+
+    def _copy_note(self, path: str, text: str) -> str:
+        return f"; a copy is kept in {self._copy_of(path, text).path}" if self.after else ""
+
+    def _copy_of(self, path: str, text: str) -> OwnFile:
+        """Only root may read it, and its name is one that no server includes."""
+        name = f"{PurePosixPath(path).name}.edited-{sha256(text.encode(errors='surrogateescape')).hexdigest()[:8]}"
         return OwnFile(path=self.integration.path(name), topic="edited lines", content=text, mode=0o600)
 
     def added_variables(self) -> list[str]:

@@ -4,7 +4,7 @@ Every certificate that the CA has issued refers to it by the first two. Tools co
 different ways, so it cannot be derived from the key again.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from cryptography import x509
@@ -92,3 +92,13 @@ class CaIdentity:
             if purposes := [purpose for purpose in listed if purpose != ExtendedKeyUsageOID.OCSP_SIGNING]:
                 requested[oid] = (x509.ExtendedKeyUsage(purposes), False)
         return {**self.limits, **requested}
+
+    def new_policy_warnings(self, requested: CaLimits) -> Iterator[str]:
+        """Name the policies and mappings that a CA gets from its request, and does not have yet. They widen it."""
+        new = {oid: value for oid, (value, _) in requested.items() if value != self.limits.get(oid, (None,))[0]}
+        policies = new.get(ExtensionOID.CERTIFICATE_POLICIES)
+        listed = policies if isinstance(policies, x509.CertificatePolicies) else ()
+        names = [f"the policy {policy.policy_identifier.dotted_string}" for policy in listed]
+        names += ["policy mappings"] * (ExtensionOID.POLICY_MAPPINGS in new)
+        if names:
+            yield f"as its request asks, the CA gets {' and '.join(names)}; if it should not, ask for another request"

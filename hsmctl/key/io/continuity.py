@@ -141,7 +141,8 @@ class Continuity:
         anchors = readable_certificates(der for der in trusted_certificates() if any(name in der for name in issuers))
 
         def is_trusted(first: x509.Certificate, pool: _Certificates) -> bool:
-            return any(path[-1] in anchors for path in self._working_paths(first, [*anchors, *pool]))
+            tops = (path[-1] for path in self._working_paths(first, [*anchors, *pool]))
+            return any(top == anchor or _is_renewed_root(top, anchor) for top in tops for anchor in anchors)
 
         return is_trusted(old, self.before) and not is_trusted(start, self.after)
 
@@ -414,6 +415,11 @@ def _issued_by(ca: x509.Certificate, known: _Certificates) -> list[x509.Certific
 def _stands_for(root: x509.Certificate, old_root: x509.Certificate) -> bool:
     is_same_ca = subject_of(root) == subject_of(old_root) and has_same_key(root, old_root)
     return is_same_ca and not _has_other_identifier(old_root, root)
+
+
+def _is_renewed_root(root: x509.Certificate, old_root: x509.Certificate) -> bool:
+    """Return whether what one CA has issued verifies under the other. A pinned server's certificate is no CA."""
+    return is_authority(root) and _stands_for(root, old_root)
 
 
 def _has_other_identifier(old: x509.Certificate, new: x509.Certificate) -> bool:

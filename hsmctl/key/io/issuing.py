@@ -121,6 +121,7 @@ class CheckedRequest:
             self._request, certificate, self._order, partial(self._permits, authorities, now)
         )
         warnings = [*identity.warnings, *_issuer_warnings(authorities, expiry), *comparison.warnings()]
+        warnings += identity.new_policy_warnings({oid: limit for oid, limit in limits.items() if oid not in ordered})
         if fault := authorities.fault(now, _new_levels(self._order)):
             warnings.append(f"clients refuse the CA's stored chain: {fault}")
         server_chain = [certificate]

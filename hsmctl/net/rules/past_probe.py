@@ -14,7 +14,7 @@ from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.errors import Denied, TimedOut, UsageError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeResult
-from hsmctl.host.rules.skipped_hosts import HostDown, SessionFailure
+from hsmctl.host.rules.skipped_hosts import ConnectionLost, HostDown
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.probe_verdict import judge_probe
 from hsmctl.state.rules.note_values import StoredProbe
@@ -25,7 +25,7 @@ from hsmctl.state.rules.roster import LONGEST_REPLACEMENT, Roster
 
 _LASTING_ERRORS = (Denied, UsageError)
 """The errors of this machine's key or settings. They keep it from every probe until somebody acts."""
-_PASSING_ERRORS = (SessionFailure, TimedOut, HostDown)
+_PASSING_ERRORS = (ConnectionLost, TimedOut, HostDown)
 """The errors that say nothing beyond their own run. A host that is down may be stopped on purpose."""
 TLS_FAILURES = (ProbeAnswer.OPEN_TLS_UNTRUSTED, ProbeAnswer.OPEN_TLS_TIMED_OUT, ProbeAnswer.OPEN_NO_TLS)
 BY_CONNECTION = "cloudhsm-cli connected"

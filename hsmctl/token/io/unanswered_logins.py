@@ -16,7 +16,7 @@ from urllib.parse import quote, unquote
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError, Interrupted, TimedOut, Unreachable, UsageError
 from hsmctl.token.login import RefusedLogin
-from hsmctl.token.rules.login_advice import MOST_UNANSWERED, unanswered_error
+from hsmctl.token.rules.login_advice import MOST_UNANSWERED, NO_ANSWER, unanswered_error
 
 _POLL_SECONDS = 0.05
 
@@ -67,7 +67,7 @@ class UnansweredLogins:
                 cluster_or_token=cluster_or_token,
                 user=user,
                 fingerprint=fingerprint,
-                replica="no answer",
+                replica=NO_ANSWER,
                 at=datetime.fromtimestamp(max(note.stat().st_mtime for note in own_notes), UTC),
                 is_unanswered=True,
             )

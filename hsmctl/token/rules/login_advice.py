@@ -15,6 +15,8 @@ def unknown_refusal(user: str, message: str) -> tuple[str, str, str]:
     return f"user {user}", why, "if the password is right: " + reset_command(user)
 
 
+NO_ANSWER = "no answer"
+"""Stands for the HSM that has refused a login, if none has answered."""
 MOST_UNANSWERED = 3
 """After so many logins in a row without an answer, a password that was never accepted waits. Five refusals lock."""
 

@@ -27,6 +27,9 @@ NAMES = ("a.test", "b.test")
 SERVED = "/etc/hsmctl/integrations/web/ec.crt"
 _TIDYING = re.compile(r"(?:to clean up|to finish), run: hsmctl (key delete .*)")
 _ROOT_SUBJECT = "CN=Own Root,O=Example"
+_POLICY = x509.CertificatePolicies([x509.PolicyInformation(x509.ObjectIdentifier("1.2.3"), None)])
+_OTHER_POLICY = x509.CertificatePolicies([x509.PolicyInformation(x509.ObjectIdentifier("1.2.4"), None)])
+_DEMANDS_POLICY = x509.PolicyConstraints(require_explicit_policy=0, inhibit_policy_mapping=None)
 _OTHER_IDENTIFIER = x509.SubjectKeyIdentifier(b"another method")
 
 
@@ -105,7 +108,10 @@ class CaWalk:
     def _own_verdicts(self, instead: dict[str, x509.Certificate] | None = None) -> set[str]:
         """Say whether the device verifies for clients that are given the stored certificates of the own CAs."""
         stored = self._stored() | (instead or {})
-        verifies = self.verifies(as_pem([self._device]), as_pem([stored["own-issuing"]]), stored["own-root"])
+        return self.device_verdicts(self._device, stored["own-issuing"], stored["own-root"])
+
+    def device_verdicts(self, device: x509.Certificate, issuing: x509.Certificate, root: x509.Certificate) -> set[str]:
+        verifies = self.verifies(as_pem([device]), as_pem([issuing]), root, "-policy_check", "-policy", "1.2.3")
         return {"device"} if verifies else set()
 
     def _judge(self, what: str, answers: list, lost: set[str], *, is_harmless: bool) -> bool:
@@ -242,14 +248,17 @@ class CaWalk:
                 ("own-root", "signed by another tool", []),
                 ("own-issuing", "issued again", [request, issue]),
                 ("own-issuing", "signed by another tool", []),
+                ("own-issuing", "without its policy", []),
             )
         )
         for file in ("own.pem", "own.csr"):
             Path(file).unlink(missing_ok=True)
         if not lines:
-            Path("own.pem").write_bytes(as_pem([self._own_certificate(name, _OTHER_IDENTIFIER)]))
+            difference = _OTHER_POLICY if what == "without its policy" else _OTHER_IDENTIFIER
+            Path("own.pem").write_bytes(as_pem([self._own_certificate(name, difference)]))
         renew = f"key cert import own.pem --key {name} --replace"
         before = self._own_verdicts()
+        assert before
         answers = [self._run(line) for line in (*lines, renew)]
         refused = {name: x509.load_pem_x509_certificate(Path("own.pem").read_bytes())} if answers[-1].code else {}
         lost = before - self._own_verdicts(refused)
@@ -263,8 +272,8 @@ class CaWalk:
         root = self._own["own-root"]
         if name == "own-root":
             return self._certificate(root, None, *extensions, days=self._days + 5000)
-        last_level = x509.BasicConstraints(ca=True, path_length=0)
-        return self._certificate(self._own[name], root, last_level, *extensions, days=self._days + 2000)
+        limits = x509.BasicConstraints(ca=True, path_length=0), _POLICY, _DEMANDS_POLICY
+        return self._certificate(self._own[name], root, *limits, *extensions, days=self._days + 2000)
 
     # The operator
 
@@ -272,7 +281,7 @@ class CaWalk:
         for name, holder in self._own.items():
             Path("own.pem").write_bytes(holder.key_pem + as_pem([self._own_certificate(name)]))
             self.world.do(f"key import own.pem --label {name} --for ca")
-        self._device = self._certificate(Holder("CN=device", ca=False), self._own["own-issuing"])
+        self._device = self._certificate(Holder("CN=device", ca=False), self._own["own-issuing"], _POLICY)
         for name, holder in self._leaves.items():
             Path(f"{name}.key").write_bytes(holder.key_pem)
             self.world.do(f"key import {name}.key --label {name} --for sign")

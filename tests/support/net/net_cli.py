@@ -24,6 +24,7 @@ def world_of(document: Mapping[str, Any]) -> World:
     """A world whose AWS account has the scenario's network."""
     world = World(plane=FakePlane(cluster_of(document)))
     world.network = SnapshotNetwork(document["snapshot"])
+    world.consoles.cluster.addresses = tuple(hsm.address for hsm in cluster_of(document).hsms)
     return world
 
 
