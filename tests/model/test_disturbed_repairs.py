@@ -1,9 +1,11 @@
 """Whatever happens at any step of `hsm replace --repair`, it loses no key or user and buys at most one HSM."""
 
 import re
+from contextlib import ExitStack
 from itertools import count, product
 
 import pytest
+from support.full_disk import full_disk
 from support.model import changes
 from support.model.cloud import Mishaps
 from support.model.faulty_hsm import FAULTS, LAST_COPIES, SETTINGS, is_dead, lacks_key, last_key_of_kms, with_fault
@@ -72,6 +74,27 @@ def test_a_killed_repair_is_finished(fault, setting, go_on):
         assert (scene.faulty in scene.cluster.hsms) is is_kept, ran.err
         assert len(scene.cluster.hsms) == 3 + is_kept, ran.err
         assert not changes.open_operations(scene)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mishap", ["full disk", "Ctrl-C", "lost AWS"])
+def test_a_repair_that_keeps_an_hsm_resumes_after_any_mishap(mishap):
+    def disturb(scene):
+        if mishap == "Ctrl-C":
+            raise KeyboardInterrupt
+        if mishap == "full disk":
+            disk.enter_context(full_disk())
+        else:
+            scene.cloud.mishaps.silent = 10_000
+
+    with ExitStack() as disk:
+        for scene in at_each_record(is_dead, "plain", disturb):
+            disk.close()
+            resume(scene)
+            ran = repeat(scene)
+            assert scene.faulty in scene.cluster.hsms
+            assert len(scene.cluster.hsms) == 4, ran.err
+            assert not changes.open_operations(scene)
 
 
 @pytest.mark.parametrize(("fault", "setting"), INCIDENTS)
