@@ -91,7 +91,7 @@ class ExecHost:
         Raises:
             Unreachable: the command gives no shell.
         """
-        return self._shells.open_process(command, deadline)
+        return self._shells.open_process(command, deadline, marks_end=not self._multiplexed)
 
     def close(self) -> None:
         """End all shells and their programs."""

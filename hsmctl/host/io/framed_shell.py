@@ -43,8 +43,6 @@ except OSError:
     pass
 """
 """Runs a shell command in a terminal, which hangs up when standard input ends."""
-_IN_SCRIPT = r"""SHELL=sh script -qfc "$1" /dev/null; printf '\000'"""
-"""The same without Python. The NUL shows that the program has ended, and not its session."""
 _LIST_PROGRAMS = (
     "$(python3 -I -S -c '' </dev/null >/dev/null 2>&1 && echo python3; command -v script >/dev/null && echo script)"
 )
@@ -91,10 +89,18 @@ class FramedSession:
         self._session = session
         self._unread = b""
         self._errors = b""
+        self._end_marker = b""
+        self._host = ""
         open_sessions.add(self)
+
+    def expect_end(self, marker: str, host: str) -> None:
+        """From now on, output that ends without this marker is a lost session to that host."""
+        self._end_marker = marker.encode()
+        self._host = host
 
     def close(self) -> None:
         """End the session. It can be called again."""
+        self._end_marker = b""
         self._open_sessions.discard(self)
         self._session.close()
 
@@ -105,6 +111,18 @@ class FramedSession:
 
     def receive(self, deadline: float) -> bytes | None:
         """Receive data; empty at the end of the output, None at the deadline."""
+        data = self._receive(deadline)
+        marker = self._end_marker
+        if not marker or data is None:
+            return data
+        if not data:
+            self.close()
+            raise session_lost(self._host, self.complaint())
+        if data.endswith(marker):
+            self._end_marker = b""
+        return data.removesuffix(marker)
+
+    def _receive(self, deadline: float) -> bytes | None:
         if not self._unread:
             try:
                 return self._session.receive(deadline)
@@ -212,16 +230,23 @@ class FramedShells:
         exit_status = int(status) if status.isdigit() else -1
         return CommandResult(exit_status, stdout, stderr)
 
-    def open_process(self, command: Sequence[str], deadline: float) -> FramedSession:
-        """Replace a shell with a program, and return the streams, which now belong to that program."""
+    def open_process(self, command: Sequence[str], deadline: float, *, marks_end: bool = False) -> FramedSession:
+        """Give a shell over to a program, and return the streams, which now belong to that program.
+
+        Args:
+            marks_end: Whether the shell may be a session of its own, whose loss looks like the end of the program.
+        """
         shell = self._acquire_shell(deadline)
         deadline = deadline_for_answer(deadline)
         if "terminal" in self._programs:
             self._idle.append(shell)
             raise self._terminal_error()
         # A shell reads ahead, so the program's input is sent only after the marker.
-        shell.send(posix_line(t"{{ echo {self._marker}; exec {command}; }}\n").encode(), deadline)
+        run = t"{command}; printf %s {self._marker}; exit" if marks_end else t"exec {command}"
+        shell.send(posix_line(t"{{ echo {self._marker}; " + run + t"; }}\n").encode(), deadline)
         self.read_until(shell, f"{self._marker}\n", command[0], deadline)
+        if marks_end:
+            shell.expect_end(self._marker, self._host)
         return shell
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> FramedTerminal:
@@ -233,8 +258,8 @@ class FramedShells:
         if self.has("python3", deadline):
             return FramedTerminal(self.open_process((*PYTHON, _IN_TERMINAL, line), deadline))
         if self.has("script", deadline):
-            session = self.open_process(("sh", "-c", _IN_SCRIPT, "sh", line), deadline)
-            return _ScriptTerminal(session, self._host)
+            in_script = ("env", "SHELL=sh", "script", "-qfc", line, "/dev/null")
+            return FramedTerminal(self.open_process(in_script, deadline, marks_end=True))
         why = "cloudhsm-cli asks for passwords only in a terminal, and the host has neither python3 nor script"
         raise UsageError(f"no terminal on {self._host}", why, "install python3 or util-linux there")
 
@@ -356,25 +381,6 @@ class FramedTerminal:
     def close(self) -> None:
         """Hang up."""
         self._session.close()
-
-
-class _ScriptTerminal(FramedTerminal):
-    """A terminal that `_IN_SCRIPT` runs, perhaps in a session of its own, whose end looks like the program's."""
-
-    def __init__(self, session: FramedSession, host: str) -> None:
-        super().__init__(session)
-        self._host = host
-        self._has_ended = False
-
-    def receive(self, deadline: float) -> bytes:
-        """Receive output; empty if the program has ended."""
-        if self._has_ended:
-            return b""
-        chunk = super().receive(deadline)
-        if not chunk:
-            raise session_lost(self._host, self._session.complaint())
-        self._has_ended = chunk.endswith(b"\0")
-        return chunk.removesuffix(b"\0")
 
 
 def _escape_for_printf(data: bytes) -> str:
