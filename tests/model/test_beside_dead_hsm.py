@@ -204,6 +204,29 @@ def test_a_key_that_all_working_hsms_lose_pages_and_keeps_the_failed_one(watched
     assert "no longer list the key kek-1" in plan.out + plan.err
 
 
+@pytest.mark.parametrize("check_count", [0, 20])
+def test_a_dismissal_covers_no_gone_key_even_without_the_password(watched, check_count):
+    watched.cluster.lose("kek-1", [watched.second, watched.third])
+    watched.cluster.set_dead(watched.dead, is_dead=True)
+    watched.check(after=20 * MINUTE)
+    assert "only it may still hold: kek-1" in watched.run("status orders").out
+    for _ in range(check_count):
+        watched.check()
+    watched.run(f"sync dismiss {watched.dead} --reason dead")
+    watched.monitor.context = replace(watched.monitor.context, password=None, passwords={})
+    plan = watched.run(f"hsm remove {watched.dead} --allow-unequal x --allow-outage x --dry-run")
+    assert "no longer list the key kek-1" in plan.out
+
+
+def test_the_printed_dismissal_is_enough_to_remove_it(watched):
+    watched.kill("degraded")
+    line = f"hsm remove {watched.dead} --update-clients --allow-outage x --dry-run"
+    assert f"sync dismiss {watched.dead}" in watched.run(line).out
+    watched.run(f"sync dismiss {watched.dead} --reason dead")
+    assert "×" not in watched.run(line).out
+    assert "is connected to 2 of 3" in watched.run(line.replace(watched.dead, watched.second)).out
+
+
 def test_a_refusal_names_the_failed_hsm(watched):
     watched.kill()
     ran = watched.run(f"user delete {USERS[-1]} --cluster orders --dry-run")

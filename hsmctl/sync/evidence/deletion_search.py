@@ -21,7 +21,7 @@ from hsmctl.state.rules.notes import MISSED_DELETIONS
 from hsmctl.state.rules.observation import Memory, Observation
 from hsmctl.sync.evidence.earlier_counts import EarlierCounts
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence
-from hsmctl.sync.rules.evidence.gone_keys import listed_labels
+from hsmctl.sync.rules.evidence.gone_keys import gone_labels
 from hsmctl.sync.rules.evidence.key_ages import last_key_digests
 from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, handle_of
 from hsmctl.sync.rules.evidence.missed_deletions import logged_deletions, missed_times
@@ -65,15 +65,16 @@ class DeletionSearch(Service):
         listing = None if evidence.reaches_all else last_key_digests(evidence, memory)
         if listing is None:
             return Unexplained()
-        labels = listed_labels(memory, evidence)
-        gone_keys, gone_users = _gone_since(listing, evidence)
-        gone: set[int | str] = {*gone_keys.intersection(labels), *gone_users}
+        labels = gone_labels(memory, evidence)
+        gone_keys = listing.handles.intersection(labels)
+        _, gone_users = _gone_since(listing, evidence)
+        gone: set[int | str] = {*gone_keys, *gone_users}
         if gone:
             with suppress(HsmctlError):
                 for log in self._logs(evidence.cluster_id, listing, gone_keys, gone_users).values():
                     gone -= logged_deletions(log.entries, gone, listing.at).keys()
-        gone_labels = [label for handle, label in labels.items() if handle in gone]
-        return Unexplained(listing.members, gone_labels, gone_users & gone)
+        unexplained_labels = [label for handle, label in labels.items() if handle in gone]
+        return Unexplained(listing.members, unexplained_labels, gone_users & gone)
 
     def _logs(
         self, cluster_id: str, listing: StoredKeyDigests, gone_keys: frozenset[int], gone_users: frozenset[str]

@@ -268,10 +268,11 @@ class RemovalCheck(Service):
         if parks and not is_only_hsm:
             risks = replace(risks, copies=(*risks.copies, *_risks_of_last_hsm(decision)))
         failures = [risks.failure]
-        if self.reads_keys(cluster) and not decision.evidence.reaches_all:
+        if self.reads_keys(cluster) and not (decision.evidence.reaches_all or decision.misses_only_dismissed):
             failures.append(connection_shortfall(decision.evidence))
         for hsm in decision.hsms:
-            if not hsm.is_counted and (decision.staying_ids or hsm.has_failed):
+            is_dismissed = hsm.has_failed and hsm.dismissal.has_failed
+            if not (hsm.is_counted or is_dismissed) and (decision.staying_ids or hsm.has_failed):
                 failures.append(hsm.counts.error or f"CloudWatch has no key count for {hsm.hsm_id}")
             failures.append(hsm.doubt)
         failures.append(decision.why_counts_are_old(since))

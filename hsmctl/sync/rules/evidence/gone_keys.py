@@ -20,7 +20,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
 from hsmctl.state.rules.note_values import Absence, KeyCheck, OwnedKeys, OwnerListing
 from hsmctl.state.rules.notes import OWNED_KEYS, Unreadable
-from hsmctl.state.rules.observation import Memory, SeenKey, Subject, Topic, keys_of
+from hsmctl.state.rules.observation import Memory, Observation, SeenKey, Subject, Topic, keys_of
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceKind, SyncFinding, SyncSeverity
 from hsmctl.sync.rules.evidence.deletion_count import count_deletions, deletes_key
 from hsmctl.sync.rules.evidence.key_events import handle_of
@@ -125,15 +125,39 @@ def stored_keys(memory: Memory, hsm_type: str) -> OwnedKeys | Unreadable:
     return stored
 
 
-def listed_labels(memory: Memory, evidence: ClusterEvidence) -> dict[int, str]:
-    """Return by handle the keys that all HSMs last listed, of the owners who have listed again or are gone."""
+def gone_labels(memory: Memory, evidence: ClusterEvidence) -> dict[int, str]:
+    """Return by handle the keys that all HSMs last listed, and that their owner's newest listing lacks.
+
+    That is this listing, or a stored one if the owner was not listed now.
+    """
     of_all_hsms = tuple(observation for observation in memory.observations if not observation.scope.silent)
-    owned = stored_keys(replace(memory, observations=of_all_hsms), evidence.hsm_type)
-    if evidence.keys is None or isinstance(owned, Unreadable):
+    earlier = stored_keys(replace(memory, observations=of_all_hsms), evidence.hsm_type)
+    newest = stored_keys(memory, evidence.hsm_type)
+    if isinstance(earlier, Unreadable):
         return {}
-    listings = {owner: listing for owner, listing in owned.listings.items() if owner not in evidence.unlisted_owners}
-    keys = (_key_of(line, owner) for owner, listing in listings.items() for line in listing.lines.split("\n"))
+    listed_handles = {handle_of(key.reference) for key in evidence.keys or ()}
+    gone = {}
+    for owner in earlier.listings:
+        labels = _labels_of(earlier, owner)
+        kept_handles: Collection[int] = listed_handles
+        if evidence.keys is None or owner in evidence.unlisted_owners:
+            kept_handles = labels if isinstance(newest, Unreadable) else {*listed_handles, *_labels_of(newest, owner)}
+        gone |= {handle: label for handle, label in labels.items() if handle not in kept_handles}
+    return gone
+
+
+def _labels_of(owned: OwnedKeys, owner: str) -> dict[int, str]:
+    lines = owned.listings[owner].lines.split("\n") if owner in owned.listings else ()
+    keys = (_key_of(line, owner) for line in lines)
     return {handle_of(key.reference): key.label or key.reference for key in keys}
+
+
+def keys_gone_with(hsm_id: str, observations: Sequence[Observation]) -> list[str]:
+    """Return the labels of the keys that left the listings together with this HSM, and have no logged deletion yet."""
+    owned = OWNED_KEYS.newest(observations)
+    absences = owned.absences if isinstance(owned, OwnedKeys) else ()
+    with_hsm = (absence for absence in absences if hsm_id in {*absence.listed.hsms} - {*absence.missed.hsms})
+    return [key.label or key.reference for absence in with_hsm for key in absence.keys]
 
 
 def covered_owners(owned: OwnedKeys, evidence: ClusterEvidence, subjects: Collection[Subject]) -> set[str]:
