@@ -7,9 +7,9 @@ from AWS's list and from recent failures in the journal, so that the plan avoids
 So `check_first_failure` keeps it, and the old address, until a later command or resume fails there too.
 """
 
+import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from http import HTTPStatus
 from typing import TYPE_CHECKING
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.errors import http_status, is_refused_as_sent, is_service_error
 from hsmctl.base.command import Command, OptionValue
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import Denied, HsmctlError, NotFound
 from hsmctl.change.rules.client_options import ALLOW_STALE
 from hsmctl.change.rules.operation import FailedUnanswered, OperationFailed, RefusedOnce
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
@@ -31,6 +31,7 @@ from hsmctl.connection import Service
 if TYPE_CHECKING:
     from hsmctl.net.rules.last_path import ClientPath
 
+_logger = logging.getLogger(__name__)
 _LISTED_ZONES = "zones with CloudHSM"
 
 
@@ -60,9 +61,12 @@ class HsmZones(Service):
         subnet_ids = tuple(sorted(cluster.subnets.values()))
 
         def read() -> list[str]:
-            with suppress(HsmctlError):
+            try:
                 return [subnet.zone for subnet in self.use(AwsClusterPlacement).subnets(subnet_ids) if subnet.free == 0]
-            return []
+            except HsmctlError as error:
+                level = logging.INFO if isinstance(error, Denied | NotFound) else logging.WARNING
+                _logger.log(level, "could not check whether a subnet is full: %s", error)
+                return []
 
         return self.account.read_once(("full subnets", *subnet_ids), read) if subnet_ids else []
 

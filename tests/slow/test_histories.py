@@ -135,8 +135,10 @@ def outcome_of_dismissal(setting, history):
 
 
 def played(scale, seed):
-    every_history = list(histories())
-    return Random(seed).sample(every_history, math.ceil(min(scale, 1) * len(every_history)))
+    """Every share has the failures by themselves."""
+    with_events = [history for history in histories() if len(history) > 1]
+    share = Random(seed).sample(with_events, math.ceil(min(scale, 1) * len(with_events)))
+    return [*((failure,) for failure in FAILURES), *share]
 
 
 @pytest.mark.parametrize("setting", LABELS)

@@ -40,7 +40,7 @@ def world_after(folder, *events, shape=TWO_HOSTS):
 
 
 def problems(ran):
-    return [line for line in ran.out.splitlines()[1:] if line[:1] in ("×", "▲", "?")]
+    return [line for line in ran.out.splitlines()[1:] if re.match(r"[×▲?] \S", line)]
 
 
 def check_everything(world):
@@ -122,7 +122,7 @@ def test_a_warning_of_the_client_check_is_one_unless_it_may_be_intended(tmp_path
 
 def test_the_host_of_another_cluster_is_no_problem(tmp_path):
     ran = check_everything(world_after(tmp_path, shape=replace(TWO_HOSTS, second_password=PASSWORD)))
-    assert ran.out.startswith("✓ No problems in 2 clusters.")
+    assert ran.out.startswith("✓ No problems in 2 clusters\n")
 
 
 def test_without_a_client_host_it_says_what_was_only_counted(tmp_path):

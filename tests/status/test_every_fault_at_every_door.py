@@ -37,7 +37,7 @@ hsm-recovery         0 0 0 0 0
 cluster-degraded     0 0 0 0 0
 changes-refused      0 0 0 0 0
 quota-full           0 0 0 0 0
-hsm-moved            0 6 6 6 0  app1
+hsm-moved            0 6 6 6 1  app1
 create-late          0 0 0 0 0
 create-failing       0 0 0 0 0
 create-rejected      0 0 0 0 0
@@ -70,10 +70,10 @@ anchor-missing       0 1 1 0 0  0x01
 mtls-demanded        0 6 3 3 1  app1, host
 client-strict-list   0 0 0 0 0
 client-strict-hash   0 0 0 0 0
-client-stale         0 6 6 6 0  app1
+client-stale         0 6 6 6 1  app1
 client-ca            0 6 3 3 1  app1, host
-certificate-wrong    0 6 6 6 0  app1
-certificate-expired  0 6 6 6 0  app1
+certificate-wrong    0 6 6 6 1  app1
+certificate-expired  0 6 6 6 1  app1
 cloud-throttled      3 3 3 3 3
 cloud-failing        3 3 3 3 3
 cloud-slow           0 0 0 0 0
@@ -96,18 +96,18 @@ logs-denied          0 0 0 0 0
 logs-late            0 0 0 0 0
 logs-busy            0 0 0 0 0
 logs-second-layout   0 0 0 0 0
-net-route            1 1 6 6 0  app1
-net-acl              1 1 6 6 0  app1
-net-acl-replies      1 1 6 6 0  app1
-net-group            1 1 6 6 0  app1
-net-peering-deleted  1 1 6 6 0  app1
-net-zone-detached    1 1 6 6 0  app1
-net-propagation      1 1 6 6 0  app1
+net-route            1 1 6 6 1  app1
+net-acl              1 1 6 6 1  app1
+net-acl-replies      1 1 6 6 1  app1
+net-group            1 1 6 6 1  app1
+net-peering-deleted  1 1 6 6 1  app1
+net-zone-detached    1 1 6 6 1  app1
+net-propagation      1 1 6 6 1  app1
 net-tunnel           1 1 0 0 0  app1
-net-tunnels          1 1 6 6 0  app1
-net-bgp              1 1 6 6 0  app1
-net-prefixes         1 1 6 6 0  app1
-net-certificate      0 6 6 6 0  app1
+net-tunnels          1 1 6 6 1  app1
+net-bgp              1 1 6 6 1  app1
+net-prefixes         1 1 6 6 1  app1
+net-certificate      0 6 6 6 1  app1
 """
 
 
