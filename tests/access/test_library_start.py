@@ -57,8 +57,6 @@ def test_a_library_that_does_not_start_fails_the_check(world, error):
     [
         NO_PYTHON,
         LibraryNotFound("cannot load it", "app1 has no such file"),
-        HostDown("app1", "the connection was lost"),
-        ConnectionLost("app1", "the connection has ended"),
         Denied("app1", "the SSH key was refused"),
         NotInitialized("could not use app1", "/opt/cloudhsm/etc/client.key: Permission denied"),
     ],
@@ -152,12 +150,10 @@ def end_connection_test(world, error, after_seconds):
     ("error", "seconds", "whose"),
     [
         (TimedOut("no answer", "timed out"), 1850, Whose.OBSERVER),
-        (ConnectionLost("app1", "the connection has ended"), 0, Whose.OBSERVER),
-        (HostDown("app1", "no route"), 0, Whose.OBSERVER),
         (TimedOut("no answer", "timed out after 150 s of silence"), 150, Whose.HOST),
         (Unreachable("cloudhsm-cli", "HSM is disconnected"), 1600, Whose.HOST),
     ],
-    ids=["time is up", "connection lost", "host gone", "hangs", "fails late"],
+    ids=["time is up", "hangs", "fails late"],
 )
 def test_a_connection_test_that_was_cut_short_is_a_problem_of_this_machine(world, error, seconds, whose):
     end_connection_test(world, error, seconds)
@@ -174,7 +170,18 @@ def test_a_connection_test_that_was_cut_short_closes_no_problem_of_the_host(worl
     hsmctl(world, "client", "check", "app1")
     end_connection_test(world, ConnectionLost("app1", "the connection has ended"), 0)
     hsmctl(world, "client", "check", "app1")
-    assert stored_owners(world) == [Whose.HOST, Whose.OBSERVER]
+    assert stored_owners(world) == [Whose.HOST]
+
+
+@pytest.mark.parametrize("error", [ConnectionLost("app1", "it has ended"), HostDown("app1", "no route")])
+@pytest.mark.parametrize("during", ["connection test", "start of the library"])
+def test_a_lost_session_is_unknown_and_stores_nothing(world, error, during):
+    if during == "connection test":
+        end_connection_test(world, error, 0)
+    else:
+        world.tokens.errors["app1"] = error
+    assert hsmctl(world, "client", "check", "app1").code == ExitCode.UNKNOWN
+    assert stored_owners(world) == []
 
 
 def test_a_configuration_that_the_login_needs_is_a_problem_of_this_machine(world):

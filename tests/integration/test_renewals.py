@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID
 from support.key.holders import Holder, hosts, purposes, usage
 from support.key.outside_ca import as_pem
@@ -86,15 +87,14 @@ def test_a_root_that_has_a_new_key_is_not_kept(web):
     assert "chain" not in web.problems()
 
 
-@pytest.mark.parametrize(
-    ("renewed", "words"),
-    [
-        (site(ISSUING, purposes(ExtendedKeyUsageOID.SERVER_AUTH), days=90, subject="CN=a.test,O=New"), None),
-        (site(None), "self-signed"),
-    ],
-)
-def test_a_server_is_warned_only_of_what_its_clients_mind(web, renewed, words):
-    assert [words in warning for warning in warnings_of(apply(web, renewed))] == ([True] if words else [])
+def test_a_server_is_not_warned_of_what_its_clients_do_not_mind(web):
+    renewed = site(ISSUING, purposes(ExtendedKeyUsageOID.SERVER_AUTH), days=90, subject="CN=a.test,O=New")
+    assert not warnings_of(apply(web, renewed))
+
+
+def test_a_self_signed_certificate_does_not_replace_the_issued_one_of_a_server(web):
+    (web.folder / "own.pem").write_bytes(site(None).public_bytes(Encoding.PEM))
+    assert "is self-signed" in web.do("integration apply web --cert own.pem", 5).err
 
 
 FOR_CLIENTS = purposes(ExtendedKeyUsageOID.CLIENT_AUTH)
@@ -225,9 +225,9 @@ def test_a_name_that_other_sites_may_use_is_missed(world, source):
     world.do(f"integration plan web {source} --allow-break unused")
 
 
-@pytest.mark.parametrize("source", ["--self-signed", "--ca-key ca --ca-cert ca.pem"])
-def test_a_certificate_that_is_yet_to_be_issued_is_compared_too(web, source):
-    assert "clients that trust only" in web.do(f"integration plan web {source}").out
+@pytest.mark.parametrize(("source", "code"), [("--self-signed", 5), ("--ca-key ca --ca-cert ca.pem", 0)])
+def test_a_certificate_that_is_yet_to_be_issued_is_compared_too(web, source, code):
+    assert "clients that trust only" in web.do(f"integration plan web {source}", code).out
 
 
 def test_a_renewed_ca_certificate_keeps_the_installed_issuers_above_it(world):

@@ -216,7 +216,6 @@ MAIL = x509.ExtendedKeyUsageOID.EMAIL_PROTECTION
     ("requested", "stored", "granted"),
     [
         (purposes(MAIL, ANSWERS), [], [purposes(MAIL)]),
-        (purposes(ANSWERS), [], []),
         (purposes(ANSWERS), [ONLY_CODE], [ONLY_CODE]),
     ],
 )
@@ -245,13 +244,18 @@ def test_a_root_keeps_its_own_name_constraints(world, verb):
     assert ONLY_PARTNER in extensions_of(world.do(f"key {verb} --subject {ROOT.subject}"))
 
 
+def test_a_ca_that_asks_only_to_answer_for_its_issuer_is_not_left_without_a_limit(root):
+    write_request(ISSUING, purposes(ANSWERS))
+    assert "has no limit" in root.do("key issue root request.pem --for ca", 5).err
+
+
 def test_the_file_of_last_year_is_a_break(world):
     import_key(world, SIGNER, "signer", SIGNER.certificate(ISSUING))
-    said = import_certificates(world, "--key signer --replace", SIGNER.certificate(ISSUING, days=20)).err
+    said = import_certificates(world, "--key signer --replace", SIGNER.certificate(ISSUING, days=40)).err
     assert "expires earlier" in said
 
 
-@pytest.mark.parametrize("change", [{"days": 20}, {"subject": "CN=signer,O=New"}])
+@pytest.mark.parametrize("change", [{"days": 40}, {"subject": "CN=signer,O=New"}])
 def test_what_cas_often_change_is_no_reason_to_go_back(world, change):
     import_key(world, SIGNER, "signer", SIGNER.certificate(ISSUING))
     said = import_certificates(world, "--key signer --replace", SIGNER.certificate(ISSUING, **change)).err

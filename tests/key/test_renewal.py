@@ -305,7 +305,7 @@ def test_a_renewal_by_the_stored_issuer_may_come_alone(chained):
 
 def test_a_self_signed_renewal_needs_no_issuer(chained):
     chained.key("selfsign web --subject CN=web --out own.pem")
-    assert chained.key("cert import own.pem --key web --replace").code == ExitCode.OK
+    assert chained.key("cert import own.pem --key web --replace --allow-break pinned").code == ExitCode.OK
 
 
 @pytest.mark.parametrize("options", ["ca.pem --label next-ca", "new.pem --key web --replace --chain"])

@@ -306,7 +306,7 @@ def test_a_library_that_names_an_unknown_cluster_keeps_its_problem(team, finder)
     assert SECOND_HOST in alarms(finder)
 
 
-def test_the_failure_of_the_missed_hsm_does_not_end_a_hosts_problem(team, finder):
+def test_after_the_failure_of_the_missed_hsm_a_host_is_judged_on_the_others(team, finder):
     find(finder, "one route")
     finder.clock.sleep(10 * MINUTE)
     team.hosts[SECOND_HOST].faults.clear()
@@ -315,7 +315,7 @@ def test_the_failure_of_the_missed_hsm_does_not_end_a_hosts_problem(team, finder
     finder.clock.sleep(10 * MINUTE)
     run(finder, CLIENT_CHECK)
     run(finder, CHECKS["keys through it"])
-    assert "connected to 2 of 3" in alarms(finder)
+    assert alarms(finder) == f"{missed} is unhealthy"
 
 
 @pytest.mark.parametrize("check", ["client check", "probe"])

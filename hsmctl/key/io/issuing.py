@@ -111,7 +111,7 @@ class CheckedRequest:
         )
         builder = builder.add_extension(x509.AuthorityKeyIdentifier(issuer_key_id.digest, None, None), critical=False)
         limits = identity.limits_for(self._request) if self._order.is_for_ca else {}
-        if self._order.is_for_ca and not identity.answers_ocsp:
+        if self._order.is_for_ca and x509.ExtendedKeyUsage.oid not in limits:
             check_limit_is_kept(self._request, self._order)
         ordered = {value.oid: (value, critical) for value, critical in self._extensions()}
         for value, critical in {**limits, **ordered}.values():

@@ -54,4 +54,6 @@ def _needs_silent_hsm(problem: OpenProblem, evidence: ClusterEvidence) -> bool:
         return True
     if finding.is_new or was_found_without(problem, evidence.silent):
         return False
+    if finding.key and finding.is_partial and not (finding.hsms or (reading and reading.hsms)):
+        return True  # it may be the one that lacked the key
     return not finding.key.check_value if finding.key else finding.cause == UserDefect.ROLE
