@@ -166,7 +166,7 @@ def test_only_a_short_checksum_of_a_refused_password_is_shared_and_a_viewer_may_
     shared = {"cluster": CLUSTER, "user": "ops", "source": "command:echo", "version": "", "result": "refused", "id": ""}
     document = json.loads(body)
     assert [len(checksum) for checksum in document.pop("refused")] == [3]
-    assert document | {"id": ""} == shared
+    assert document | {"id": ""} == shared | {"has_worked": False, "unanswered": 0}
 
 
 def test_more_refusals_of_a_password_reveal_no_more_of_it(team):
