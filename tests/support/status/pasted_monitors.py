@@ -46,7 +46,7 @@ def section(page: str, title: str) -> str:
 
 def pasted(text: str, verb: str) -> list[str]:
     """Return the arguments of the first command with this verb, up to the end of its line, quote or pipe."""
-    return shlex.split(re.search(rf"hsmctl ((?:-c prod )?{verb}.*?)(?:\n|`| \|| 2>&1)", text)[1])
+    return shlex.split(re.search(rf"hsmctl ((?:-c prod )?{verb}.*?)(?:\n|`| \|| 2>&1|\";)", text)[1])
 
 
 def _scraped_path(title: str) -> str:
