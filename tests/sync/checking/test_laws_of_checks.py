@@ -224,12 +224,13 @@ def wrong_reads(line, difference, event, folder, mode):
     """The reads before which the event lets a command pass over a known difference or close it, and all reads."""
     earlier = scene_after(DIFFERENCES[difference], folder, mode)
     assert not passes(earlier, line)
+    may_end = (difference, event) == ("admin", "node-down")  # a user is judged on the HSMs that work
     wrong = []
     for read in range(earlier.reads):
         scene = scene_after(DIFFERENCES[difference], folder, mode)
         scene.world.history = deepcopy(earlier.world.history)
         scene.before_read[read] = EVENTS[event]
-        if passes(scene, line) or not is_open(scene, difference):
+        if passes(scene, line) or not (may_end or is_open(scene, difference)):
             wrong.append(read)
         assert scene.differs
     return wrong, earlier.reads
