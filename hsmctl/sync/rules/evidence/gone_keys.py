@@ -136,7 +136,7 @@ def gone_labels(memory: Memory, evidence: ClusterEvidence) -> dict[int, str]:
     if isinstance(earlier, Unreadable):
         return {}
     listed_handles = {handle_of(key.reference) for key in evidence.keys or ()}
-    gone = {}
+    gone: dict[int, str] = {}
     for owner in earlier.listings:
         labels = _labels_of(earlier, owner)
         kept_handles: Collection[int] = listed_handles
