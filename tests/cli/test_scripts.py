@@ -228,8 +228,10 @@ def test_only_a_locked_user_is_locked(world):
     assert [user["name"] for user in users if user["is_locked"] is not False] == ["kmsuser"]
 
 
-def test_a_change_prints_each_step_once(world):
-    assert world.run(USER).err.count("create ann as crypto-user") == 1
+def test_a_change_names_each_step_once_in_its_plan_and_once_in_its_progress(world):
+    planned, running = (line for line in world.run(USER).err.splitlines() if "create ann as crypto-user" in line)
+    assert planned.startswith("  1 create")
+    assert running.startswith("  step 1 of")
 
 
 def test_a_short_write_is_an_error_without_a_buffer(tmp_path):
