@@ -8,31 +8,25 @@ terminal or as `--confirm XXXXXX`; there is no `--yes`.
 """
 
 import functools
-import re
 import sys
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import timedelta
-from typing import assert_never
 
 import click
 
 from hsmctl.app import plans
 from hsmctl.base.asking import Asking, asking
-from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.shell_lines import shell_line
-from hsmctl.base.text_format import clip_long_words, elapsed_text
+from hsmctl.base.text_format import clip_long_words
 from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
-from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
+from hsmctl.change.rules.event import Event, OperationFinished
 from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.interlock import BREAK_WAIVER, DISCONNECTED_WAIVER, SafetyCheck
-from hsmctl.change.rules.new_settings import SAVE_SETTINGS
-from hsmctl.change.rules.operation import Operation, OperationState, new_operation
-from hsmctl.change.rules.plan import Effect, Plan, confirmation_reason, confirms
-from hsmctl.change.rules.plan_rows import PlanRow, plan_rows
-from hsmctl.change.rules.plan_summary import is_summarized, summarize_plan
+from hsmctl.change.rules.operation import Operation, new_operation
+from hsmctl.change.rules.plan import Plan, confirmation_reason, confirms
+from hsmctl.change.rules.plan_summary import summarize_plan
+from hsmctl.cli.change_progress import run_with_progress
 from hsmctl.cli.change_view import (
     CHANGE,
     CompletedChange,
@@ -41,7 +35,6 @@ from hsmctl.cli.change_view import (
     plan_document,
     plan_lines,
     plan_view,
-    short_check_lines,
     short_plan_lines,
 )
 from hsmctl.cli.dry_run import with_opened_keys
@@ -50,14 +43,6 @@ from hsmctl.cli.parameters import Rare
 from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import LONG
-
-_FIRST_PAUSE = timedelta(seconds=30)
-_LONGEST_PAUSE = timedelta(minutes=5)
-"""A long step repeats its message after pauses that double from `_FIRST_PAUSE` up to this. With `-o wide`, the pause
-stays at `_FIRST_PAUSE`."""
-_NUMBER = re.compile(r"\b\d[\d,]*\b")
-_STEPS_PER_LINE = 50
-"""For a plan with a step for each of many keys, the number of steps between two lines of progress."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -358,166 +343,6 @@ def confirm(
             typed = sys.stdin.readline().strip()
     if not confirms(typed, expected, ids):
         raise Denied(what, "not confirmed: the typed text does not match", f"type {expected}")
-
-
-def run_with_progress(
-    session: Session, events: Iterator[Event], headings: Mapping[int, str] | None = None
-) -> OperationFinished:
-    """Run an operation to its end, and report its progress on standard error.
-
-    Args:
-        events: The operation, which runs as its events are consumed.
-        headings: Lines to show instead of the steps, by the number of the step that each precedes.
-    """
-    reporter = _ProgressReporter(session, headings)
-    session.out.has_begun_operation = True
-    is_redundant = False
-    try:
-        for event in events:
-            reporter.report_event(event)
-            if isinstance(event, OperationStarted):
-                is_redundant = event.plan.is_redundant
-            if isinstance(event, StepStarted):
-                writes = event.step.effect is not Effect.WAIT and not is_redundant
-                if writes or event.step.action == SAVE_SETTINGS:
-                    session.out.changed = True
-            if isinstance(event, OperationFinished):
-                return event
-    except KeyboardInterrupt:
-        reporter.say_how_to_resume("interrupted; requests already sent to AWS continue")
-        raise
-    except HsmctlError:
-        reporter.say_how_to_resume("not finished")
-        raise
-    finally:
-        if isinstance(events, Generator):
-            events.close()  # releases the lock
-        reporter.note_risk()
-    raise HsmctlError("the operation ended without a result")
-
-
-def wait_with_progress[T](session: Session, states: Generator[str, None, T]) -> T:
-    """Run a waiting generator to its end, print each new state that it yields, and return its result.
-
-    Raises Unreachable if the time limit has passed.
-    """
-    last_state = ""
-    try:
-        while True:
-            state = next(states)
-            if state != last_state:
-                session.out.say(state)
-            last_state = state
-    except StopIteration as end:
-        value: T = end.value
-        return value
-
-
-class _ProgressReporter:
-    """Writes the progress of an operation, without repeating the same message too often."""
-
-    def __init__(self, session: Session, headings: Mapping[int, str] | None) -> None:
-        self.session = session
-        self.headings = headings
-        self.operation_id = ""
-        self._plan: Plan | None = None
-        self._rows: Mapping[int, PlanRow] = {}
-        """The rows of the displayed plan, by the number of the row's first step."""
-        self._counts_steps = False
-        """Whether steps about single keys are only counted."""
-        self._skips_text = False
-        """Whether to skip the next progress message, because the current step is only counted."""
-        self._text = ""
-        """The last progress message that was shown for the current step."""
-        self._shown_at = timedelta()
-        """How long the current step had been running when that message was shown."""
-
-    def report_event(self, event: Event) -> None:
-        """Print the line for one event of the operation, if it needs one."""
-        match event:
-            case OperationStarted(operation_id, plan):
-                if self.operation_id not in ("", operation_id):  # a sequel
-                    self.headings = None
-                    self._say(plan.title)
-                    for line in short_check_lines(plan):
-                        self._say(line)
-                self.operation_id = operation_id
-                self._plan = plan
-                self._rows = {row.step_numbers[0]: row for row in plan_rows(plan.steps)}
-                self._counts_steps = is_summarized(plan)
-                if operation_id:
-                    self._say(f"operation {operation_id}")
-            case StepStarted(number, step):
-                self._text = ""
-                self._shown_at = timedelta()
-                self._skips_text = self._counts_steps and bool(step.group)
-                if self._skips_text:
-                    self._report_step_count(number, step.group)
-                elif self.headings is None:
-                    self._report_row(number)
-                elif number in self.headings:
-                    self._say(f"  {self.headings[number]}")
-            case StepProgress(_, text, elapsed, usual):
-                if self._skips_text:  # the first text of such a step repeats what the step does
-                    self._skips_text = False
-                elif self._is_due(text, elapsed):
-                    self._text = text
-                    self._shown_at = elapsed
-                    self._say("    " + text + _duration_note(elapsed, usual))
-            case StepDone() | OperationFinished():
-                return
-            case _:
-                assert_never(event)
-
-    def _is_due(self, text: str, elapsed: timedelta) -> bool:
-        """Return whether to show a progress message: if it is new, or if the pause is over.
-
-        A message in which only numbers have changed counts as new only with `-o wide`. Without it, the pause is as long
-        as the step had been running at the last message, so that it doubles, within `_FIRST_PAUSE` and
-        `_LONGEST_PAUSE`.
-        """
-        pause = elapsed - self._shown_at
-        if self.session.out.format is Format.WIDE:
-            return text != self._text or pause >= _FIRST_PAUSE
-        is_new_message = _NUMBER.sub("", text) != _NUMBER.sub("", self._text)
-        return is_new_message or pause >= min(max(_FIRST_PAUSE, self._shown_at), _LONGEST_PAUSE)
-
-    def note_risk(self) -> None:
-        """Store the danger that a destructive operation leaves, so that the answer or error begins with it."""
-        if self._plan is None or not self._plan.destructive or not self.operation_id:
-            return
-        connection = self.session.connection
-        with suppress(HsmctlError):  # the journal may be what has failed
-            operation = connection.operations.find(self.operation_id)
-            self.session.out.risk = plans.playbook_of(connection, self._plan.noun).risk(operation)
-
-    def say_how_to_resume(self, why: str) -> None:
-        """If the operation is still open, say how to resume it."""
-        operations = self.session.connection.operations
-        if self.operation_id and operations.find(self.operation_id).state is OperationState.OPEN:
-            self.note_risk()
-            self.session.out.say_risk()
-            self._say(f"{why}; to continue: " + Command("operation resume", self.operation_id, cluster=None))
-
-    def _report_row(self, number: int) -> None:
-        if (row := self._rows.get(number)) and len(self._rows) > 1:
-            self._say(f"  step {row.number} of {len(self._rows)}: " + row.step.heading)
-
-    def _report_step_count(self, number: int, group: str) -> None:
-        if self._plan and number % _STEPS_PER_LINE == 1:
-            self._say(f"  step {number:,} of {len(self._plan.steps):,}: {group}")
-
-    def _say(self, line: str) -> None:
-        self.session.out.say(clip_long_words(self.session.out.runnable(line)))
-
-
-def _duration_note(elapsed: timedelta, usual: timedelta | None) -> str:
-    """Return how long a step has been running and usually takes; nothing in its first second."""
-    if elapsed.total_seconds() < 1:
-        return ""
-    if usual:
-        return f" ({elapsed_text(elapsed)}, usually {elapsed_text(usual)})"
-    return f" ({elapsed_text(elapsed)})"
 
 
 OPTIONS: Mapping[str, tuple[SafetyCheck, ...]] = {

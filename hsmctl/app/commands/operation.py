@@ -28,9 +28,9 @@ from hsmctl.cli.change import (
     changes,
     confirm,
     planning_occasions,
-    run_with_progress,
     settle_settings,
 )
+from hsmctl.cli.change_progress import run_with_progress
 from hsmctl.cli.change_view import CHANGE, PLAN, StepRow, plan_document, short_check_lines, step_document
 from hsmctl.cli.dry_run import with_opened_keys
 from hsmctl.cli.parameters import Completed, only_cluster_option

@@ -15,7 +15,8 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Plan, Precondition
-from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, updates_clients, wait_with_progress
+from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, updates_clients
+from hsmctl.cli.change_progress import wait_with_progress
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds

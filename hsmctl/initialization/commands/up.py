@@ -27,10 +27,10 @@ from hsmctl.cli.change import (
     may_break,
     override_options,
     run_change,
-    run_with_progress,
     saves_settings,
     settle_settings,
 )
+from hsmctl.cli.change_progress import run_with_progress
 from hsmctl.cli.parameters import OrCluster, OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb

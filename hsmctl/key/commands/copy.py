@@ -18,8 +18,8 @@ from hsmctl.cli.change import (
     completable,
     may_break,
     run_change,
-    run_with_progress,
 )
+from hsmctl.cli.change_progress import run_with_progress
 from hsmctl.cli.change_view import CHANGE
 from hsmctl.cli.key_tokens import token_or_cluster, use_only_host
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, if_missing_option

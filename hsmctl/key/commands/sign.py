@@ -17,7 +17,7 @@ from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_FILE, check_outputs, write_output
 from hsmctl.base.text_format import clip_long_words
-from hsmctl.cli.change import wait_with_progress
+from hsmctl.cli.change_progress import wait_with_progress
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb

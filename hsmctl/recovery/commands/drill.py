@@ -13,7 +13,8 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.change import ChangeOptions, changes, run_change, run_with_progress
+from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.change_progress import run_with_progress
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
