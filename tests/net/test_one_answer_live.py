@@ -1,4 +1,4 @@
-"""`status`, `client check` and `net probe` agree with the application's own connection, on every kind of host."""
+"""The commands and the screens agree with the application's own connection, on every kind of host."""
 
 import json
 import re
@@ -12,13 +12,15 @@ import pytest
 from support.forked_runs import data, hsmctl
 from support.host import cut_session
 from support.lab.rehearsal import rehearsal
+from support.screens.live_screens import seen_screens
 
 pytestmark = pytest.mark.extended
 
 ANY = range(10)
 HSM_COUNT = 2
 HOSTS = ("forwarding", "no forwarding", "exec", "no Python")
-OF_CLIENT = ("client-ca", "client-stale")
+OF_CLIENT = {"client-ca": ("CA", "client install-ca"), "client-stale": ("address", "client configure")}
+"""The faults of a client, each with a word of its cause and with its repair."""
 OF_PATH = ("net-route", "net-acl", "net-acl-replies", "net-group", "net-peering-deleted", "net-certificate")
 SAMPLE = (("no forwarding", "client-ca"), ("no Python", "net-certificate"))
 
@@ -65,6 +67,26 @@ def connected_hsms(lab):
     return 0 if ran.returncode else len(json.loads(ran.stdout)["data"]["hsms"])
 
 
+def assert_screens_agree(fault, status, *, is_served):
+    """The Overview has the sign of `status`, and Network has the cause and the step of the fault."""
+    overview, network = seen_screens("overview", "net")
+    assert overview.headline[0] == status.text[0] or (is_served and not status.code), overview.text + status.text
+    if not is_served:
+        assert network.headline.startswith("×"), network.text
+        assert "× Network" in overview.text, overview.text
+        assert "✓ app1" not in overview.text + network.text
+        assert overview.step, overview.text
+        assert network.step, network.text
+    if fault in OF_CLIENT:
+        cause, repair = OF_CLIENT[fault]
+        assert "CLIENT FAULT" in network.headline, network.text
+        assert cause in network.text.partition("Cause  ")[2].partition("Next  ")[0], network.text
+        assert network.step.startswith(f"hsmctl {repair}")
+        assert overview.step.startswith(f"hsmctl {repair}")
+    else:
+        assert not re.search("install-ca|client configure", overview.step + network.step)
+
+
 @pytest.mark.parametrize(
     ("kind", "fault"),
     [
@@ -86,6 +108,7 @@ def test_the_answers_agree_and_their_steps_end_the_fault(lab, kind, fault):
             if not is_served:
                 assert status.code != 0
                 assert not probe.text.startswith("✓")
+            assert_screens_agree(fault, status, is_served=is_served)
             if fault in OF_CLIENT:
                 assert probe.code == 0
                 assert "found a fault" in probe.text.splitlines()[0]
@@ -94,12 +117,13 @@ def test_the_answers_agree_and_their_steps_end_the_fault(lab, kind, fault):
                 assert "found a fault" not in hsmctl("net explain").text
         finally:
             hsmctl("lab fault clear --all")
-        for _ in range(3):
+        for _ in range(4):  # the UI's own sync check may have failed too
             if (status := hsmctl("status", ANY)).code:
-                step = hsmctl(re.search(r"hsmctl ((client|net) .*)", status.text)[1], ANY)
+                step = hsmctl(re.search(r"hsmctl ((client|net|sync) .*)", status.text)[1], ANY)
                 if further := re.search(r"next: hsmctl (client check.*)", step.text):
                     hsmctl(further[1])
         assert status.code == 0
+        assert seen_screens("net")[0].headline.startswith("✓")
         assert ("TLS was not tested" in hsmctl("net probe").text.splitlines()[0]) == (kind == "no Python")
 
 

@@ -315,6 +315,7 @@ async def test_a_fault_of_the_client_is_shown_although_its_path_is_open() -> Non
     world.consoles.cluster.addresses = ("10.9.9.9",)
     async with staged(connection, (120, 40)) as stage:
         await stage.press("n")
-        await stage.sees_line("× CLIENT FAULT", "app1 is configured for 10.9.9.9", ". Its path is open.")
+        await stage.sees_line("× CLIENT FAULT", "app1: its configuration needs a change, but the path is open")
+        await stage.sees_line("Cause", "app1 is configured for 10.9.9.9")
         await stage.sees_line("Next", "hsmctl client configure app1")
         await stage.sees_line("Client", "× has a fault")

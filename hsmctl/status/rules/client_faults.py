@@ -30,13 +30,19 @@ def is_failed_connection(problem: Problem) -> bool:
     return problem.cause is Cause.NOT_CONNECTED or bool(problem.stored and problem.stored.finding.is_about_connection)
 
 
+def has_wrong_ca(problem: Problem) -> bool:
+    """Return whether a problem says that cloudhsm-cli has the wrong CA, whether it was found now or stored."""
+    if problem.severity is not StatusSeverity.CRITICAL:
+        return False
+    if problem.stored:
+        stored = problem.stored.finding
+        return stored.problem_id == HostTest(stored.name, CLI, ClientAspect.CA).problem_id
+    return isinstance(problem.discriminator, tuple) and problem.discriminator[:2] == (ClientAspect.CA, CLI)
+
+
 def _with_repair(problem: Problem, client: str, cluster_id: str) -> Problem:
     """Offer the repair of a wrong CA at once, instead of the check that would name it."""
-    stored_id = problem.stored.finding.problem_id if problem.stored else ""
-    if (
-        problem.severity is not StatusSeverity.CRITICAL
-        or stored_id != HostTest(client, CLI, ClientAspect.CA).problem_id
-    ):
+    if not (problem.stored and problem.stored.finding.name == client and has_wrong_ca(problem)):
         return problem
     install = Command("client install-ca", client, cluster=cluster_id)
     return replace(problem, remedy=Remedy(fix=Fix(command=install, title="Install the CA")))

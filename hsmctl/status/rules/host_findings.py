@@ -106,6 +106,8 @@ def _host_problems(host: str, findings: Sequence[ClientFinding]) -> Iterator[Pro
         severity = StatusSeverity.of(finding.level)
         if finding.level is FindingLevel.WARN and finding.what in _MAY_BE_INTENDED:
             severity = StatusSeverity.OK
+        elif finding.misses_working_hsm:  # as in `client check`, and as its stored problem will be
+            severity = StatusSeverity.CRITICAL
         yield Problem(
             topic=StatusTopic.REACH,
             severity=severity,

@@ -24,7 +24,7 @@ from hsmctl.net.rules.links import Link, LinkState
 from hsmctl.net.rules.past_probe import TLS_FAILURES, PastProbe
 from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine_verdicts, judge_probe
 from hsmctl.screens.state.facts.mark_rank import rank
-from hsmctl.screens.state.words.capitals import sentence
+from hsmctl.screens.state.verdicts.problem_names import problem_name
 from hsmctl.status.rules.client_faults import is_failed_connection
 from hsmctl.status.rules.facts import ClientReach
 from hsmctl.status.rules.problem import Problem
@@ -234,14 +234,14 @@ class Reachability:
         mark = self.mark(worst)
         clients = {paths.name for paths in client_paths}
         problem = self.client_problem(worst)
+        tls_note = "; TLS was not tested" if any(map(self.lacks_tls_test, self.pairs)) else ""
         if problem and rank(problem.mark) < rank(mark):
-            path_note = "" if mark in _WORDS else ". Its path is open."
-            return problem.mark, "client fault", sentence(problem.summary or problem.says).removesuffix(".") + path_note
+            path_note = "" if mark in _WORDS else f", but the path is open{tls_note}"
+            return problem.mark, "client fault", problem_name(problem) + path_note
         if mark not in _WORDS:
             client_words = _name_or_all(list(clients), "clients")
             hsm_words = _name_or_all(hsms, "HSMs")
             if mark is Mark.PROVED:
-                tls_note = "; TLS was not tested" if any(map(self.lacks_tls_test, self.pairs)) else ""
                 return mark, "reached", f"The test from {client_words} reached {hsm_words}{tls_note}"
             return mark, "allowed", f"The AWS configuration lets {client_words} reach {hsm_words}"
         affected = {hsm for hsm, pair in client_paths[0].pairs.items() if self.mark(pair) is mark}

@@ -4,6 +4,7 @@ from hsmctl.base.text_format import pluralize
 from hsmctl.net.rules.finding import FindingCode
 from hsmctl.screens.state.verdicts.problem_screens import screen_of
 from hsmctl.screens.state.words.capitals import capital
+from hsmctl.status.rules.client_faults import has_wrong_ca, is_failed_connection
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import GONE, EvidenceKind
 
@@ -66,8 +67,10 @@ def _client_fault(problem: Problem) -> str:
         return f"the connection test{targets} failed"
     if problem.severity is StatusSeverity.UNKNOWN:
         return "not fully checked"
-    if problem.cause is Cause.NOT_CONNECTED:
-        return "not connected to every HSM" if problem.severity is StatusSeverity.WARNING else "not connected"
+    if is_failed_connection(problem):
+        return "not connected to every HSM"
+    if has_wrong_ca(problem):
+        return "its CA is wrong"
     if problem.cause is Cause.CLIENT_SETUP:
         return "its configuration needs a change"
     return _path_fault(problem) if problem.path.code else problem.brief

@@ -194,7 +194,9 @@ def probe_words(reachability: Reachability, pair: PairResult) -> str:
     """Return the result of the connection test in a few words, such as "connected in 1.2 ms"."""
     probe = reachability.answer(pair)
     if probe is None and (test := reachability.past_test(pair)):
-        return "passed" if test.verdict is NetVerdict.REACHABLE else "failed"
+        if test.verdict is not NetVerdict.REACHABLE:
+            return "failed"
+        return "passed without TLS" if reachability.lacks_tls_test(pair) else "passed"
     if not isinstance(probe, ProbeResult):
         return "could not test" if probe else "not tested"
     if reachability.mark(pair) is Mark.PROVED:
