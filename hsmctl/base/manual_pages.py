@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 MANUAL = Path(__file__).parents[1] / "manual"
-DEVELOPER_PAGES = ("maintaining", "architecture", "recipes", "releasing")
+DEVELOPER_PAGES = ("maintaining", "architecture", "recipes", "special-cases", "releasing")
 _HEADING_OR_CODE = re.compile(r"^```.*?^```|^(#{1,3}) ([^\n]+)", re.MULTILINE | re.DOTALL)
 
 

@@ -1,4 +1,4 @@
-"""Decides for each assumption of limits.md whether the run has confirmed or refuted it."""
+"""Decides for each assumption of assumptions.md whether the run has confirmed or refuted it."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -7,7 +7,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any
 
-LIMITS = Path(__file__).resolve().parents[2] / "hsmctl" / "manual" / "limits.md"
+ASSUMPTIONS_PAGE = Path(__file__).resolve().parents[2] / "hsmctl" / "manual" / "assumptions.md"
 
 _NEEDS_FAULT = "it needs HSMs that differ, and nobody can cause that on AWS"
 _NEEDS_AWS = "it needs a replacement that AWS begins"
@@ -60,8 +60,8 @@ class Evidence:
 
 
 def assumption_names() -> list[str]:
-    """Return the names in the table of limits.md."""
-    section = LIMITS.read_text().partition("\n## Assumptions\n")[2].partition("\n#")[0]
+    """Return the names in the table of assumptions.md."""
+    section = ASSUMPTIONS_PAGE.read_text().partition("\n## What hsmctl assumes\n")[2].partition("\n#")[0]
     return re.findall(r"^\| ([a-z][a-z-]*) \|", section, re.MULTILINE)
 
 

@@ -14,7 +14,7 @@ from acceptance_run import arguments
 from acceptance_run.account import Account, client_config, is_emulated
 from acceptance_run.errors import OverLimit, Refused
 from acceptance_run.findings import (
-    LIMITS,
+    ASSUMPTIONS_PAGE,
     NEVER_CONFIRMED,
     NEVER_REFUTED,
     UNTESTABLE,
@@ -56,13 +56,14 @@ class KnownBackups(Account):
 
 
 def test_the_manual_says_which_assumptions_the_run_can_test():
-    rows = re.findall(r"^\| ([a-z-]+) \|.*\| ([^|]+) \|$", LIMITS.read_text(), re.M)
+    rows = re.findall(r"^\| ([a-z-]+) \|.*\| ([^|]+) \|$", ASSUMPTIONS_PAGE.read_text(), re.M)
     marked = {name for name, test in rows if "acceptance run" in test or test.startswith("`doctor`")}
     testable = {*assumption_names()} - UNTESTABLE.keys()
     assert testable == marked - {"slots", "quorum-tokens", "oracle-label", "key-sync-time"}  # no new cluster shows them
     page = manual_text("acceptance")
     assert f"{len(testable - NEVER_REFUTED - NEVER_CONFIRMED)} of the {len(assumption_names())} " in page
-    assert [name for name in (*UNTESTABLE, *NEVER_REFUTED, *NEVER_CONFIRMED) if name not in page] == []
+    reasons = manual_text("special-cases").partition("\n## The acceptance run\n")[2]
+    assert [name for name in (*UNTESTABLE, *NEVER_REFUTED, *NEVER_CONFIRMED) if name not in reasons] == []
 
 
 def test_a_step_needs_only_earlier_steps():

@@ -46,7 +46,7 @@ def results(ran: Ran) -> dict[str, tuple[str, str]]:
 
 def test_every_assumption_that_the_manual_gives_to_doctor_is_tested(world: World, tmp_path: Path) -> None:
     ran = doctor(world, tmp_path)
-    listed = re.findall(r"^\| ([\w-]+) \|.*\| `doctor`[^|]*\|$", (MANUAL / "limits.md").read_text(), re.M)
+    listed = re.findall(r"^\| ([\w-]+) \|.*\| `doctor`[^|]*\|$", (MANUAL / "assumptions.md").read_text(), re.M)
     assert (ran.code, sorted(results(ran))) == (ExitCode.OK, sorted(listed))
     assert results(ran)["metrics"][0] == results(ran)["cli-answers"][0] == "ok"
     assert (world.consoles.cluster.attempts, world.tokens.used, world.journal.written) == ([], [], [])

@@ -40,7 +40,7 @@ TASKS = {
     "runbook: CloudHsmBackupOld": ["old backup"],
     "permissions: IAM permissions": ["access denied"],
     "client-hosts: SSH": ["ssh", "bastion"],
-    "limits: Timeouts": ["hangs", "slow"],
+    "configuration: Timeouts": ["hangs", "slow"],
     "team: If S3 fails": ["s3 down"],
     "recovery: Backups": ["are my backups ok"],
     "monitoring: Check health": ["is my cluster healthy", "is everything ok"],

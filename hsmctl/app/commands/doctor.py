@@ -95,7 +95,7 @@ class DoctorRow:
 def noun(session: Session, cluster: str | None, out: Path | None, *, repair: bool, assumptions: bool | None) -> int:
     """Check the installation on this machine, and what hsmctl assumes about AWS.
 
-    With a context in AWS it tests the assumptions that `hsmctl help limits` lists: permissions, metrics, logs,
+    With a context in AWS it tests what `hsmctl help assumptions` lists: permissions, metrics, logs,
     cloudhsm-cli and the PKCS#11 library. It only reads, uses no key, and logs in only with a stored password.
     Exit code 1: something is broken, a stored password cannot be read, or an assumption is wrong. That includes a
     command that cloudhsm-cli refuses, and an answer that hsmctl cannot read. Exit code 3: --assumptions or --cluster
@@ -442,7 +442,7 @@ def _assumption_lines(results: Sequence[DoctorRow], page: Page) -> Iterator[str]
     yield from ("", f"Assumptions about CloudHSM: {counts}")
     if page.wide:
         yield from _result_lines(results, page)
-        yield "Assumptions that only a change can test were skipped; see hsmctl help limits"
+        yield "Assumptions that only a change can test were skipped; see hsmctl help assumptions"
         return
     untested = [result for result in results if result.level is FindingLevel.UNKNOWN]
     first_by_step = {result.next_step: result for result in reversed(untested) if result.next_step}

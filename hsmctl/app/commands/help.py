@@ -35,7 +35,17 @@ CHAPTERS = {
     "Security": ("permissions", "passwords", "hardening", "posture", "security"),
     "Larger setups": ("several-clusters", "team", "terraform"),
     "Applications": ("integrations", "kms"),
-    "Reference": ("index", "glossary", "commands", "configuration", "output", "limits", "figures", "upgrading"),
+    "Reference": (
+        "index",
+        "glossary",
+        "commands",
+        "configuration",
+        "output",
+        "limits",
+        "assumptions",
+        "figures",
+        "upgrading",
+    ),
 }
 """The order in which the pages for operators are listed."""
 
