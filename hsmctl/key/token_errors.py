@@ -161,7 +161,10 @@ def _likely_cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: s
 
 
 def _suitable_key_hint(key: Key, use: str) -> str:
-    """Return how to get a key of this type that has the use."""
+    """Return how to get a key of this type that has the use. No new key can read what this one has protected."""
+    if use in ("decrypt", "unwrap"):
+        allow = Command("key set", uri_to_type(key.identity), f"{use}=true", cluster=SAME_CLUSTER)
+        return "if it is the right key, allow that: " + allow
     for kind in KeyKind:
         if kind.upper() != key.key_type:
             continue

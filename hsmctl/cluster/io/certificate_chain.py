@@ -20,6 +20,7 @@ from cryptography.x509.oid import NameOID
 from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.certificate_signatures import extensions_fault, is_issued_by, weak_hash
 from hsmctl.base.errors import Denied, UsageError
+from hsmctl.base.text_format import instant
 from hsmctl.state.rules.initialization import HardwareStatement
 
 _HINT = "do not initialize this cluster; contact AWS Support about its HSM"
@@ -211,7 +212,7 @@ def _check_not_expired(named: NamedCertificate, moment: datetime) -> None:
 def _check_already_valid(named: NamedCertificate, moment: datetime) -> None:
     if moment < named.certificate.not_valid_before_utc:
         raise _verification_error(
-            f"the {named.name} is valid only from {named.certificate.not_valid_before_utc:%Y-%m-%d}"
+            f"the {named.name} is valid only from {instant(named.certificate.not_valid_before_utc)}"
         )
 
 

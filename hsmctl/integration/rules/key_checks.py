@@ -8,7 +8,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import Finding
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import instant, pluralize
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.integration.rules.finding import bad, ok, unknown, unread, warn
@@ -144,9 +144,8 @@ def certificate_finding(
     if certificate.public_key != public_key:
         return bad(check_name, f"{certificate_name} ({certificate.subject}) does not match the key on the HSM", fix)
     if not certificate.not_before <= now <= certificate.not_after:
-        return bad(
-            check_name, f"{certificate_name} is valid only from {certificate.not_before:%Y-%m-%d} to {expiry_date}", fix
-        )
+        period = f"from {instant(certificate.not_before)} to {instant(certificate.not_after)}"
+        return bad(check_name, f"{certificate_name} is valid only {period}", fix)
     if uncovered_names := [name for name in integration.server_names if not _is_valid_for_name(certificate, name)]:
         fix = "give only the names that it has with --server-name; for a new certificate, run " + fix
         return bad(check_name, f"{certificate_name} is not valid for {', '.join(uncovered_names)}", fix)

@@ -19,7 +19,7 @@ from hsmctl.base.certificate_signatures import (
     issuer_of,
     subject_of,
 )
-from hsmctl.base.text_format import printable
+from hsmctl.base.text_format import instant, printable
 from hsmctl.key.io.certificates import certified_key, extension, is_authority
 from hsmctl.state.rules.succession import Issuance, is_issued_later
 
@@ -90,7 +90,7 @@ class CertificateChain:
                 return fault
             constraints = extension(issuer, x509.BasicConstraints)
             if not _is_valid(issuer, now):
-                span = f"from {issuer.not_valid_before_utc:%Y-%m-%d} to {issuer.not_valid_after_utc:%Y-%m-%d}"
+                span = f"from {instant(issuer.not_valid_before_utc)} to {instant(issuer.not_valid_after_utc)}"
                 return f"the issuer {_name(issuer)} is valid only {span}"
             digest = self.path[index].signature_hash_algorithm
             if digest and digest.name in ("md5", "sha1"):

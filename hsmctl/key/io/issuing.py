@@ -17,7 +17,7 @@ from hsmctl.base.certificate_encoding import refuse_loose_encoding
 from hsmctl.base.certificate_signatures import extensions_fault, subject_of
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.text_format import printable
+from hsmctl.base.text_format import instant, printable
 from hsmctl.cluster.io.ca_signing import check_issuer_name
 from hsmctl.key.io.alternative_names import alternative_names, name_text
 from hsmctl.key.io.ca_identity import CaIdentity
@@ -279,7 +279,7 @@ def _check_issuer(issuer: x509.Certificate, order: CertificateOrder, now: dateti
             ),
         )
     if not issuer.not_valid_before_utc <= now < issuer.not_valid_after_utc:
-        why = f"it is valid from {issuer.not_valid_before_utc:%Y-%m-%d} to {issuer.not_valid_after_utc:%Y-%m-%d}"
+        why = f"it is valid from {instant(issuer.not_valid_before_utc)} to {instant(issuer.not_valid_after_utc)}"
         raise Conflict(what, why, "give a valid one with --ca-cert FILE")
     if (levels := _exceeded_path_length(issuer, order)) is not None:
         if levels:

@@ -4,7 +4,7 @@ The baseline is the snapshot in the state folder, one for each context, that `po
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -40,10 +40,16 @@ from hsmctl.posture.rules.snapshot_change import (
     differences,
     values_text,
 )
-from hsmctl.posture.rules.snapshot_kinds import SnapshotObject
+from hsmctl.posture.rules.snapshot_kinds import ObjectKind, SnapshotObject
 
 _SNAPSHOT_FILE = FileKind(earlier=rb'\{\s*"schema": ?"hsmctl/posture\.snapshot@', failure=UsageError)
 """The kind of file that `--out` writes. It may replace only an earlier snapshot."""
+_COUNTED_AS: Mapping[str, str] = {
+    ObjectKind.APPROVALS: "quorum setting",
+    ObjectKind.MTLS: "mTLS setting",
+    ObjectKind.BACKUPS: "backup setting",
+}
+"""The nouns for the kinds whose names cannot be counted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -185,7 +191,8 @@ def _snapshot_lines(shown: PostureSnapshot, page: Page) -> Iterator[str]:
         )
         yield from table(columns, shown.objects, wide=True, width=page.width)
     else:
-        yield ", ".join(f"{number} {kind}" for kind, number in Counter(item.kind for item in shown.objects).items())
+        counts = Counter(item.kind for item in shown.objects)
+        yield ", ".join(pluralize(number, _COUNTED_AS.get(kind, kind)) for kind, number in counts.items())
     for unread in shown.unread:
         yield f"{Mark.UNREADABLE.glyph} could not read {unread.kind} of {unread.scope}: {unread.why}"
 
