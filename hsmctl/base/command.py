@@ -12,7 +12,6 @@ those options. A *verb* is the name of a command, such as `hsm add`.
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from enum import Enum, auto
 from itertools import dropwhile, groupby, takewhile
 from string.templatelib import Template
 from typing import Self
@@ -29,54 +28,29 @@ SAME_CLUSTER = ""
 plan that holds the command, or else with the one that the operator typed."""
 
 
-class ClusterWord(Enum):
-    """How a suggested command names its cluster."""
-
-    ID = auto()
-    NAME = auto()
-    """Only for verbs that read or protect, because anyone who may tag a cluster can move its name to another."""
-
-
-CLUSTER_AS_ARGUMENT: Mapping[str, ClusterWord] = {
-    "backup drill": ClusterWord.ID,
-    "backup list": ClusterWord.NAME,
-    "cluster activate": ClusterWord.ID,
-    "cluster delete": ClusterWord.ID,
-    "cluster init csr": ClusterWord.ID,
-    "cluster init run": ClusterWord.ID,
-    "cluster init sign": ClusterWord.ID,
-    "cluster init status": ClusterWord.ID,
-    "cluster init submit": ClusterWord.ID,
-    "cluster init verify": ClusterWord.ID,
-    "cluster modify": ClusterWord.ID,
-    "cluster scale": ClusterWord.ID,
-    "cluster show": ClusterWord.NAME,
-    "cluster tag": ClusterWord.ID,
-    "cluster wait": ClusterWord.ID,
-    "hsm add": ClusterWord.ID,
-    "hsm list": ClusterWord.NAME,
-    "hsm wait": ClusterWord.NAME,
-    "key list": ClusterWord.ID,
-    "kms store preflight": ClusterWord.ID,
-    "mtls status": ClusterWord.NAME,
-    "net collect": ClusterWord.ID,
-    "net explain": ClusterWord.NAME,
-    "net exposure": ClusterWord.NAME,
-    "net probe": ClusterWord.NAME,
-    "posture check": ClusterWord.NAME,
-    "quorum status": ClusterWord.NAME,
-    "recovery manifest": ClusterWord.ID,
-    "recovery report": ClusterWord.ID,
-    "status": ClusterWord.NAME,
-    "sync check": ClusterWord.NAME,
-    "sync evidence": ClusterWord.NAME,
-    "sync hold release": ClusterWord.ID,
-    "sync hold set": ClusterWord.NAME,
-    "timeline": ClusterWord.NAME,
-    "user list": ClusterWord.NAME,
-}
+CLUSTER_AS_ARGUMENT = frozenset(
+    {
+        *("backup drill", "backup list", "cluster activate", "cluster delete", "cluster init csr", "cluster init run"),
+        *("cluster init sign", "cluster init status", "cluster init submit", "cluster init verify", "cluster modify"),
+        *("cluster scale", "cluster show", "cluster tag", "cluster wait", "hsm add", "hsm list", "hsm wait"),
+        *("key list", "kms store preflight", "mtls status", "net collect", "net explain", "net exposure", "net probe"),
+        *("posture check", "quorum status", "recovery manifest", "recovery report", "status", "sync check"),
+        *("sync evidence", "sync hold release", "sync hold set", "timeline", "user list"),
+    }
+)
 """The verbs that are suggested with the cluster as their first argument. All others get `--cluster ID`, which every
-verb with a cluster takes, so a new verb needs no row."""
+verb with a cluster takes, so a new verb needs no entry."""
+READING_VERBS = frozenset(
+    {
+        *("backup list", "client check", "client list", "cluster init status", "cluster show", "cluster wait"),
+        *("hsm list", "hsm wait", "key cert list", "key find", "key lint", "key list", "key show"),
+        *("kms store preflight", "mtls status", "net explain", "net exposure", "net links", "net probe"),
+        *("posture check", "quorum status", "recovery report", "status", "sync check", "sync evidence"),
+        *("sync history", "timeline", "user list"),
+    }
+)
+"""The verbs that may be suggested with the cluster's name. A change keeps the id, because a name can move to another
+cluster, such as a restored one."""
 ADMIN_VERBS = frozenset(
     {
         *("user create", "user delete", "user change-password", "user unlock", "user repair", "user replicate"),
@@ -481,7 +455,7 @@ def _words(
     """
     all_options = {option: value for option, value in options.items() if option not in _CONTEXT_OPTIONS}
     is_elsewhere = any(map(options.get, _CONTEXT_OPTIONS))
-    allows_name = CLUSTER_AS_ARGUMENT.get(verb) is ClusterWord.NAME
+    allows_name = verb in READING_VERBS
     if cluster and context and allows_name and _is_known(cluster) and not is_elsewhere:
         cluster = context.cluster_names.argument(cluster)
     if cluster and verb in CLUSTER_AS_ARGUMENT:

@@ -292,9 +292,9 @@ class Output:
         return self.stderr.isatty()
 
     @property
-    def is_read_at_once(self) -> bool:
-        """Return whether a person reads the answer now: the default table format on a terminal."""
-        return self.format is Format.TABLE and self.stdout.isatty()
+    def is_for_people(self) -> bool:
+        """Return whether the answer is in the default format, which people read."""
+        return self.format is Format.TABLE
 
     @property
     def _width(self) -> int | None:

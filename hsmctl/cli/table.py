@@ -1,10 +1,12 @@
 """Lays out the text tables, name-value lists and wrapped lines of the commands' output.
 
 A command describes each `Column` by a title and a function that gives a row's cell; `table` returns the lines. Widths
-are measured in terminal columns, numbers can be right-aligned, and ids are shortened only on a narrow terminal. Colours
-and streams are left to `output.py`.
+are measured in terminal columns, numbers can be right-aligned, and labels are shortened only on a narrow terminal.
+Colours and streams are left to `output.py`.
 """
 
+import math
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
@@ -12,7 +14,9 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import shorten
 
 _SHORTEST = 13
-"""The minimum length of a shortened id: `cluste…4d5e6f`."""
+"""The minimum length of a shortened cell."""
+_TYPED_ID = re.compile(r"(?:cluster|hsm|backup|cks)-[0-9a-z]{11,}(?: \(.*\))?|[0-9a-f]{8}-[0-9a-f-]{27}")
+"""Matches a cell with an id that commands take. It is never shortened."""
 _GAP = "  "
 _NARROW_SYMBOLS = frozenset(mark.glyph for mark in Mark)
 USUAL_WIDTH = 100
@@ -30,7 +34,7 @@ class Column[T]:
     wide: bool = False
     """Shown only by `-o wide`."""
     shrinks: bool = False
-    """Contains ids or labels, which are shortened in the middle on narrow terminals."""
+    """Contains labels or lists, which are shortened in the middle on narrow terminals."""
 
 
 class Heading(str):
@@ -49,9 +53,8 @@ def table[T](columns: Sequence[Column[T]], rows: Sequence[T], *, wide: bool, wid
     filled_columns = [(column, [column.cell(row) for row in rows]) for column in columns if wide or not column.wide]
     shown_columns = [(column, texts) for column, texts in filled_columns if any(texts)]
     widths = [max(map(display_width, (column.title, *texts))) for column, texts in shown_columns]
-    headings = [column for column, _ in shown_columns]
     if width is not None and not wide:
-        _shrink(headings, widths, width)
+        _shrink(widths, [_least_width(column, texts) for column, texts in shown_columns], width)
     padded = [_pad_column(column, texts, room) for (column, texts), room in zip(shown_columns, widths, strict=True)]
     lines = [_GAP.join(cells).rstrip() for cells in zip(*padded, strict=True)]
     return [*map(Heading, lines[:1]), *lines[1:]]
@@ -99,10 +102,16 @@ def wrap_words(first: str, words: Iterable[str], width: int | None, indent: int)
     yield line
 
 
-def _shrink[T](columns: Sequence[Column[T]], widths: list[int], width: int) -> None:
-    """Make columns of ids and labels narrower, widest first, until the line fits or all have their minimum width."""
+def _least_width[T](column: Column[T], cells: Sequence[str]) -> float:
+    if not column.shrinks:
+        return math.inf
+    return max((_SHORTEST, *(display_width(cell) for cell in cells if _TYPED_ID.fullmatch(cell))))
+
+
+def _shrink(widths: list[int], least_widths: Sequence[float], width: int) -> None:
+    """Make columns narrower, widest first, until the line fits or all have their least width."""
     while sum(widths) + len(_GAP) * (len(widths) - 1) > width:
-        shrinkable = [index for index, column in enumerate(columns) if column.shrinks and widths[index] > _SHORTEST]
+        shrinkable = [index for index, least in enumerate(least_widths) if widths[index] > least]
         if not shrinkable:
             return
         widths[max(shrinkable, key=widths.__getitem__)] -= 1

@@ -6,7 +6,7 @@ from recorded import declared
 from support.verb_table import ROWS, VERBS, Keys
 
 from hsmctl.app.root import root
-from hsmctl.base.command import CLUSTER_AS_ARGUMENT, ClusterWord
+from hsmctl.base.command import READING_VERBS
 
 
 @pytest.fixture(scope="module")
@@ -29,5 +29,4 @@ def test_a_verb_that_covers_all_users_has_a_key_to_find():
 
 
 def test_no_change_is_suggested_with_the_name_of_its_cluster():
-    verbs = [verb for verb, word in CLUSTER_AS_ARGUMENT.items() if word is ClusterWord.NAME]
-    assert [verb for verb in verbs if VERBS[verb].changes] == []
+    assert [verb for verb in READING_VERBS if VERBS[verb].changes] == []
