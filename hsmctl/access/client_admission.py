@@ -96,7 +96,12 @@ class ClientAdmissions(Service):
         steps = list(setup.steps)
         if new_peers:
             says = f"allow {', '.join(new_peers)} in the cluster's security group, {cluster.security_group}"
-            steps.insert(0, AdmitHost(cluster=cluster_id, host=host, peers=new_peers).step(says))
+            steps.insert(
+                0,
+                AdmitHost(cluster=cluster_id, host=host, peers=new_peers).step(
+                    says, short=f"allow {host} in the cluster's security group"
+                ),
+            )
         warnings = tuple(self._addition_warnings(cluster, host, new_peers))
         if cluster.state is ClusterState.UNINITIALIZED:
             untested = f"the connection is not tested, because {cluster_id} is not initialized yet"
@@ -128,7 +133,9 @@ class ClientAdmissions(Service):
             raise Conflict(f"no rule to take back for {host}", why, fix)
         peers = tuple(rule.peer for rule in revocable)
         says = f"take back the rule for {', '.join(peers)} in {cluster.security_group}"
-        step = RevokeHost(cluster=cluster.cluster_id, host=host, peers=peers).step(says)
+        step = RevokeHost(cluster=cluster.cluster_id, host=host, peers=peers).step(
+            says, short=f"take back the rule for {host} in the security group"
+        )
         warnings = [f"{host} can still connect: {reason}" for reason in kept_reasons]
         if not kept_reasons:
             warnings.append(f"applications on {host} can no longer connect to the HSMs")

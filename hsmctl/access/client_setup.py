@@ -194,7 +194,10 @@ class ClientSetups(Service):
             elif isinstance(outcome.value, str):
                 warnings.append(outcome.value)
             else:
-                steps += [replace(step, says=f"{host}: {step.says}") for step in outcome.value.steps]
+                steps += [
+                    replace(step, says=f"{host}: {step.says}", short=step.short and f"{host}: {step.short}")
+                    for step in outcome.value.steps
+                ]
                 warnings += outcome.value.warnings
                 obstacles += outcome.value.preconditions
         if unreachable_hosts:

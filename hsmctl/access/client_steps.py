@@ -29,7 +29,7 @@ from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
-from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import LONGEST_HEADING, PLAN_AGAIN, Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
@@ -92,7 +92,9 @@ def address_step(host: str, component: Component, cluster_id: str, addresses: Se
         return set_addresses_step(host, component.name, addresses)
     path = _path_for_plan(host, component.path)
     edit = EditAddresses(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses))
-    return edit.step(f"write {' '.join(addresses)} for {cluster_id} into {path}")
+    return edit.step(
+        f"write {' '.join(addresses)} for {cluster_id} into {path}", short=f"write the HSM addresses into {path}"
+    )
 
 
 def switch_step(host: str, component: Component, old_id: str, cluster_id: str, addresses: Sequence[str]) -> Step:
@@ -102,7 +104,9 @@ def switch_step(host: str, component: Component, old_id: str, cluster_id: str, a
     """
     path = _path_for_plan(host, component.path)
     edit = EditAddresses(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses), replaces=old_id)
-    return edit.step(f"replace {old_id} with {cluster_id} and {' '.join(addresses)} in {path}")
+    return edit.step(
+        f"replace {old_id} with {cluster_id} and {' '.join(addresses)} in {path}", short=f"replace {old_id} in {path}"
+    )
 
 
 def certificate_steps(host: str, component: str, pair: CertificatePaths | None) -> tuple[Step, ...]:
@@ -230,7 +234,9 @@ def _path_for_plan(host: str, path: str) -> str:
 
 def _configure_tool_step(host: str, component: str, *options: str) -> Step:
     says = f"configure-{component} {' '.join(options)}"
-    return RunConfigureTool(host=host, component=component, options=options).step(says)
+    flags = [option for option in options if option.startswith("-")]
+    short = f"configure-{component} {' '.join(flags)} …" if len(f"{host}: {says}") > LONGEST_HEADING else ""
+    return RunConfigureTool(host=host, component=component, options=options).step(says, short=short)
 
 
 def _restrict_mode_step(host: str, path: str) -> Step:

@@ -28,7 +28,7 @@ from hsmctl.base.errors import HsmctlError, Partial, Unreachable
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait, outlast_outage
-from hsmctl.base.text_format import list_names
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.change.action import Action, served_by
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.client_options import ALLOW_STALE
@@ -36,7 +36,7 @@ from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.plan import LONGEST_HEADING, Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import ClusterAddresses
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.host_problems import HostProblems
@@ -650,7 +650,9 @@ def _with_update_steps(plan: Plan, hosts: _ClassifiedHosts) -> Plan:
 def _update_step(names: Sequence[str], leaving_ids: tuple[str, ...]) -> Step:
     which = "the remaining HSMs" if leaving_ids else "all HSMs"
     update = UpdateClients(hosts=json.dumps(names), leaving=leaving_ids)
-    return update.step(f"write the addresses of {which} to {', '.join(names)}")
+    says = f"write the addresses of {which} to {', '.join(names)}"
+    counted = f"write the addresses of {which} to {pluralize(len(names), 'client host')}"
+    return update.step(says, short=counted if len(says) > LONGEST_HEADING else "")
 
 
 def _cannot_update_checks(hosts: _ClassifiedHosts) -> Iterator[Precondition]:

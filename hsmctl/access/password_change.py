@@ -245,7 +245,11 @@ class PasswordChanges(Service):
                     + Command("iam policy", "provisioner", cluster=None)
                     + " prints a policy that allows the copy"
                 )
-            steps.append(KeepPassword(access=access, user=inputs).step(says))
+            steps.append(
+                KeepPassword(access=access, user=inputs).step(
+                    says, short="keep the old password, for backups and other clusters"
+                )
+            )
             setting_inputs.update(self._old_password_inputs(cluster, user.name, kept_in).stored())
         says = f"save a new password in {pending.says}"
         steps.append(StagePassword(access=access, user=inputs).step(says))
@@ -305,7 +309,9 @@ class PasswordChanges(Service):
                 return PasswordPlan(steps=setting_steps, warnings=tuple(warnings))
             says += f", with one login of {user.name}"
         inputs = RoleInputs(name=user.name, role=role, sink=place)
-        check = CheckPasswordDiffers(access=access, user=inputs).step(says)
+        check = CheckPasswordDiffers(access=access, user=inputs).step(
+            says, short="check that the password is a new one"
+        )
         return PasswordPlan(steps=(check, *setting_steps), warnings=tuple(warnings))
 
     def _old_password_inputs(self, cluster: Cluster, name: str, kept_in: str = "") -> OldPassword:

@@ -136,7 +136,7 @@ class Quorums(AdminPlans):
             if not access.bundle:
                 fix = OptionAdvice("add --bundle FILE", in_window="name an approval file in the form")
                 raise Conflict("the change needs quorum approval", "an HSM still has this quorum", fix)
-        step = SetQuorum(access=access, quorum=inputs).step(says)
+        step = SetQuorum(access=access, quorum=inputs).step(says, short=title)
         effects = ChangeEffects(service=QuorumTopic.QUORUM)
         warnings = _single_admin_warnings(state.values, service, value)
         return replace(self._plan(cluster, access, title, (step,), effects, warnings), checked_actions=(step.action,))

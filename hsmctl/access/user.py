@@ -419,12 +419,12 @@ class UserAccounts(AdminPlans):
         passwords = self.use(Passwords)
         place = passwords.place(user.name, sink, cluster)
         if not place and step.action == AccessAction.CREATE_USER:
-            return replace(step, says=f"{step.says}, with a password that you type")
+            return step.with_details(", with a password that you type")
         if not place:
             return step
         how = "the password in" if passwords.has(place, user.name, cluster) else "a new password, saved first in"
-        says = f"{step.says}, with {how} {passwords.describe_place(place, user.name)}"
-        return replace(step, says=says, inputs={**step.inputs, "sink": place})
+        step = step.with_details(f", with {how} {passwords.describe_place(place, user.name)}")
+        return replace(step, inputs={**step.inputs, "sink": place})
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -725,8 +725,9 @@ def _replicate_step(access: AdminAccess, name: str, role: Role) -> Step:
 
     It uses the current password, because another one would differ from that on the other HSMs.
     """
-    says = f"create {name} on the HSMs that lack it, and set its current password there"
-    return CreateUser(access=access, user=CreationInputs(name=name, role=role, current="yes")).step(says)
+    creation = CreateUser(access=access, user=CreationInputs(name=name, role=role, current="yes"))
+    step = creation.step(f"create {name} on the HSMs that lack it")
+    return step.with_details(", and set its current password there")
 
 
 def _delete_steps(access: AdminAccess, user: HsmUser) -> Sequence[Step]:

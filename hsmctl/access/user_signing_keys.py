@@ -70,7 +70,10 @@ class UserSigningKeys(Service):
                 "CloudHSM uses one key for MFA and approvals",
                 "give that key with --key, or first replace it: " + register,
             )
-        enrol = EnrolMfa(access=access, user=inputs).step(f"{says}, and set its current password again")
+        enrol = EnrolMfa(access=access, user=inputs).step(
+            f"{says}, and set its current password again",
+            short=f"{'replace' if user.mfa else 'register'} the MFA key of {user.name}",
+        )
         if user.quorum:
             return (enrol, _renewal_step(access, inputs))
         return (enrol,)

@@ -23,6 +23,10 @@ class ClusterNames:
             return name
         return self.full(cluster_id)
 
+    def in_sentence(self, sentence: str) -> str:
+        """Return a sentence with each cluster id that is a word of its own replaced as by `short`."""
+        return re.sub(r"(?<!\S)cluster-\w+(?![^\s,:;])", lambda found: self.short(found[0]), sentence)
+
     def argument(self, cluster_id: str) -> str:
         """Return the word for a command line: the name if it is safe to use, otherwise the id.
 

@@ -74,10 +74,9 @@ def and_more(count: int) -> str:
 
 def join_first_names(names: Sequence[str], most: int) -> str:
     """Join the first `most` names, and say how many more there are: `a, b and 2 more`."""
-    shown = ", ".join(names[:most])
-    if len(names) > most:
-        return f"{shown} {and_more(len(names) - most)}"
-    return shown
+    if len(names) > most + 1:  # one more name is no longer than "and 1 more"
+        return f"{', '.join(names[:most])} {and_more(len(names) - most)}"
+    return ", ".join(names)
 
 
 def list_numbers(noun: str, numbers: Sequence[int], most: int = 3) -> str:
@@ -91,6 +90,20 @@ def shorten(name: str, width: int) -> str:
         return name
     head = (width - 1) // 2
     return f"{name[:head]}…{name[len(name) - (width - 1 - head) :]}"
+
+
+def with_short_paths(sentence: str, width: int) -> str:
+    """Return a sentence that fits the width if dropping leading folders is enough: `…/etc/customerCA.crt`."""
+    words = sentence.split(" ")
+    while len(" ".join(words)) > width:
+        paths = [
+            index for index, word in enumerate(words) if word.startswith(("/", "~/", "…/")) and word.count("/") > 1
+        ]
+        if not paths:
+            break
+        longest = max(paths, key=lambda index: len(words[index]))
+        words[longest] = "…/" + words[longest].split("/", 2)[2]
+    return " ".join(words)
 
 
 def short_label(label: str) -> str:

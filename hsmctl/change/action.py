@@ -58,11 +58,16 @@ class Action[ServiceT](Inputs, ABC):
     reasons: ClassVar[Mapping[str, str]] = {}
     """For a step that makes a check itself: by the option that overrides the check, the input that gets its reason."""
 
-    def step(self, says: str, *preconditions: Precondition) -> Step:
-        """Return the step for a plan, with what it does in words, and the checks that must pass when it starts."""
+    def step(self, says: str, *preconditions: Precondition, short: str = "") -> Step:
+        """Return the step for a plan, with what it does in words, and the checks that must pass when it starts.
+
+        Args:
+            short: The same without conditions and details, if `says` can be longer than `LONGEST_HEADING`.
+        """
         return Step(
             action=self.action,
             says=says,
+            short=short,
             effect=self.effect,
             inputs=self.stored(),
             states=self.cluster_states,

@@ -40,6 +40,7 @@ from hsmctl.change.rules.event import (
     StepStarted,
 )
 from hsmctl.change.rules.operation import (
+    FELL_SHORT,
     FailedUnanswered,
     NotAccepted,
     Operation,
@@ -114,8 +115,12 @@ class OperationRun:
                 self.checks.note_pause()
         self._record("operation-finished", found=results)
         self.playbook.afterwards(operation.plan)
-        self.playbook.check_result(operation.plan, self.checks.final_results(results))
-        self.checks.check_complete()
+        try:
+            self.playbook.check_result(operation.plan, self.checks.final_results(results))
+            self.checks.check_complete()
+        except HsmctlError as error:
+            record_shortfall(self.journal, operation.operation_id, error)
+            raise
         return OperationFinished(operation.operation_id, results)
 
     def _run_step(self, record: StepRecord, results: StepResults) -> Generator[Event, None, StepResults]:
@@ -406,6 +411,12 @@ class OperationRun:
 
     def _record(self, kind: str, **fields: object) -> None:
         self.journal.append(kind, {"operation": self.operation.operation_id, **fields})
+
+
+def record_shortfall(journal: Journal, operation_id: str, error: HsmctlError) -> None:
+    """Record the error with which the change of a finished operation ends. It matters more than one of the journal."""
+    with suppress(HsmctlError):
+        journal.append(FELL_SHORT, {"operation": operation_id, "shortfall": str(error)})
 
 
 def run_without_lock(plan: Plan, playbook: Playbook, clock: Clock) -> Generator[Event, None, dict[int, StepResults]]:

@@ -8,7 +8,8 @@ operation, one that was interrupted and neither resumed nor abandoned, blocks ne
 half-finished change. One of which only a failed check is left blocks nothing, so that the cure can run.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
@@ -16,15 +17,16 @@ from hsmctl.aws.account import Account
 from hsmctl.aws.session import Caller
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command
-from hsmctl.base.errors import Conflict, Denied, NotFound, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, NotFound, UsageError
 from hsmctl.base.shell_lines import shell_line
 from hsmctl.base.text_format import list_numbers
-from hsmctl.change.operation_run import OperationRun, run_without_lock
+from hsmctl.change.operation_run import OperationRun, record_shortfall, run_without_lock
 from hsmctl.change.playbook import Playbook as Playbook
 from hsmctl.change.playbook import Reader as Reader
 from hsmctl.change.rules.event import ENDED_EARLY, Event, OperationFinished
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, OperationFailed, OperationState, new_operation, operations
+from hsmctl.change.rules.outcome import as_sequel
 from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Plan, Precondition
 from hsmctl.change.rules.step_secret import PROMPT_SECONDS
 from hsmctl.change.safety import OperationChecks, guarded_plan
@@ -53,7 +55,7 @@ class Operations:
     guard: Callable[[], str | None]
     """Raises Denied if the context refuses changes; returns the --break-glass reason, for the journal."""
 
-    def apply(self, plan: Plan, playbook: Playbook, *, unattended_since: datetime | None = None) -> Iterator[Event]:
+    def apply(self, plan: Plan, playbook: Playbook, *, unattended_since: datetime | None = None) -> Generator[Event]:
         """Start the plan as an operation and run it; yields events.
 
         Nothing is recorded until all checks have passed. Open operations are looked for while the lock is held, so that
@@ -100,10 +102,24 @@ class Operations:
 
     def _finish(self, plan: Plan, playbook: Playbook, finished: OperationFinished) -> Iterator[Event]:
         """Yield the last event, or run the sequel of an operation that has ended early."""
-        if ENDED_EARLY in finished.results and (sequel := playbook.sequel(plan, finished.results)):
-            yield from self.apply(self.with_preconditions(sequel, playbook), playbook)
-        else:
+        if ENDED_EARLY not in finished.results:
             yield finished
+            return
+        has_begun = False
+        try:
+            sequel = playbook.sequel(plan, finished.results)
+            if sequel is None:
+                yield finished
+                return
+            sequel = as_sequel(sequel, self.find(finished.operation_id))
+            with closing(self.apply(self.with_preconditions(sequel, playbook), playbook)) as events:
+                for event in events:
+                    has_begun = True
+                    yield event
+        except HsmctlError as error:
+            if not has_begun:
+                record_shortfall(self.journal, finished.operation_id, error)
+            raise
 
     def review(self, operation: Operation, playbook: Playbook) -> Plan:
         """Return the plan of an open operation with the results that its checks have now.

@@ -10,9 +10,18 @@ from hsmctl.app import plans
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.text_format import clip_long_words, elapsed_text
-from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
+from hsmctl.change.rules.event import (
+    ENDED_EARLY,
+    Event,
+    OperationFinished,
+    OperationStarted,
+    StepDone,
+    StepProgress,
+    StepStarted,
+)
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.operation import OperationState
+from hsmctl.change.rules.outcome import job_result, outcome_text
 from hsmctl.change.rules.plan import Effect, Plan
 from hsmctl.change.rules.plan_rows import PlanRow, plan_rows
 from hsmctl.change.rules.plan_summary import is_summarized
@@ -55,10 +64,10 @@ def run_with_progress(
             if isinstance(event, OperationFinished):
                 return event
     except KeyboardInterrupt:
-        reporter.say_how_to_resume("interrupted; requests already sent to AWS continue")
+        reporter.say_result("interrupted; requests already sent to AWS continue")
         raise
     except HsmctlError:
-        reporter.say_how_to_resume("not finished")
+        reporter.say_result("not finished", has_failed=True)
         raise
     finally:
         if isinstance(events, Generator):
@@ -107,16 +116,15 @@ class _ProgressReporter:
         """Print the line for one event of the operation, if it needs one."""
         match event:
             case OperationStarted(operation_id, plan):
-                if self.operation_id not in ("", operation_id):  # a sequel
+                is_sequel = self.operation_id not in ("", operation_id)
+                if is_sequel:
                     self.headings = None
-                    self._say(plan.title)
-                    for line in short_check_lines(plan):
-                        self._say(line)
+                    self._report_turn(plan)
                 self.operation_id = operation_id
                 self._plan = plan
                 self._rows = {row.step_numbers[0]: row for row in plan_rows(plan.steps)}
                 self._counts_steps = is_summarized(plan)
-                if operation_id:
+                if operation_id and (not is_sequel or self.session.out.format is Format.WIDE):
                     self._say(f"operation {operation_id}")
             case StepStarted(number, step):
                 self._text = ""
@@ -140,6 +148,14 @@ class _ProgressReporter:
             case _:
                 assert_never(event)
 
+    def _report_turn(self, sequel: Plan) -> None:
+        """Say why the change goes on with other steps than planned, and what their checks leave open."""
+        with suppress(HsmctlError):  # the next record reports it
+            self._say("    " + self.session.connection.operations.find(self.operation_id).found[ENDED_EARLY])
+        if sequel.destructive:
+            for line in short_check_lines(sequel):
+                self._say(line)
+
     def _is_due(self, text: str, elapsed: timedelta) -> bool:
         """Return whether to show a progress message: if it is new, or if the pause is over.
 
@@ -162,17 +178,26 @@ class _ProgressReporter:
             operation = connection.operations.find(self.operation_id)
             self.session.out.risk = plans.playbook_of(connection, self._plan.noun).risk(operation)
 
-    def say_how_to_resume(self, why: str) -> None:
-        """If the operation is still open, say how to resume it."""
-        operations = self.session.connection.operations
-        if self.operation_id and operations.find(self.operation_id).state is OperationState.OPEN:
-            self.note_risk()
-            self.session.out.say_risk()
-            self._say(f"{why}; to continue: " + Command("operation resume", self.operation_id, cluster=None))
+    def say_result(self, why_open: str, *, has_failed: bool = False) -> None:
+        """Say how a change has ended that is not done, and how to resume it if that is possible."""
+        if not self.operation_id:
+            return
+        operation = self.session.connection.operations.find(self.operation_id)
+        result = job_result(operation, has_failed=has_failed)
+        self.note_risk()
+        self.session.out.say_risk()
+        verdict = outcome_text(result.state, self.session.cluster_names().in_sentence(result.title))
+        self._say(f"{result.state.mark.glyph} {verdict}")
+        for line in result.step_lines:
+            self._say(f"  {line}")
+        if operation.state is OperationState.OPEN:
+            self._say(f"{why_open}; to continue: " + Command("operation resume", self.operation_id, cluster=None))
 
     def _report_row(self, number: int) -> None:
-        if (row := self._rows.get(number)) and len(self._rows) > 1:
-            self._say(f"  step {row.number} of {len(self._rows)}: " + row.step.heading)
+        offset = self._plan.earlier_row_count if self._plan else 0
+        total = offset + len(self._rows)
+        if (row := self._rows.get(number)) and total > 1:
+            self._say(f"  step {offset + row.number} of {total}: " + row.step.heading)
 
     def _report_step_count(self, number: int, group: str) -> None:
         if self._plan and number % _STEPS_PER_LINE == 1:

@@ -14,12 +14,17 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clip_long_words, elapsed_text
 from hsmctl.change.rules.alike_warnings import fold_alike_warnings
 from hsmctl.change.rules.event import ENDED_EARLY, OperationFinished
+from hsmctl.change.rules.outcome import ChangeState, outcome_text
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
 from hsmctl.change.rules.plan_checks import fold_checks, loss_checks
-from hsmctl.change.rules.plan_rows import plan_rows
+from hsmctl.change.rules.plan_extent import extent_text, risk_sentences
+from hsmctl.change.rules.plan_rows import PlanRow, plan_rows, rows_by_stage
 from hsmctl.change.rules.plan_summary import is_summarized, summarize_plan
 from hsmctl.cli.view import Page, View
 
+_LINE_WIDTH = 80
+_MOST_ROWS = 12
+"""A plan with more rows shows its stages, if it has any."""
 _FOR_LATER_STEPS = ("known_backups",)
 """Results that only the next steps of an operation need; the text of its result leaves them out."""
 
@@ -201,11 +206,34 @@ def short_plan_lines(plan: Plan, names: ClusterNames, left_out: Sequence[Precond
         left_out: Failed checks that the caller reports itself.
     """
     document = folded_document(plan)
-    yield from _title_lines(document, names)
+    *titles, last = _title_lines(document, names)
+    yield from titles
+    extent = extent_text(plan) if document.ready else ""
+    if not extent:
+        yield last
+    elif len(joined := f"{last} · {extent}") <= _LINE_WIDTH:
+        yield joined
+    else:
+        yield from (last, f"  {extent}")
     yield from short_check_lines(plan, left_out)
     if document.ready:
-        yield from map(_step_line, document.steps)
+        rows = plan_rows(plan.steps)
+        is_staged = len(rows) > _MOST_ROWS and rows[0].step.stage
+        rows = rows_by_stage(rows) if is_staged else rows
+        yield from _heading_lines(rows)
+        if is_staged:
+            yield "  (-o wide lists every step)"
+        yield from (f"{Mark.ATTENTION.glyph} {risk}" for risk in risk_sentences(rows))
     yield from _closing_lines(document)
+
+
+def _heading_lines(rows: Sequence[PlanRow]) -> Iterator[str]:
+    """Yield one line for each row, with the usual times in a column."""
+    texts = [f"{row.number} {row.step.heading}" for row in rows]
+    width = max((len(text) for row, text in zip(rows, texts, strict=True) if row.step.usual), default=0)
+    for row, text in zip(rows, texts, strict=True):
+        mark = Mark.ATTENTION.glyph if row.step.effect is Effect.DESTROY else " "
+        yield f"{mark} {text:<{width}}  {elapsed_text(row.step.usual)}" if row.step.usual else f"{mark} {text}"
 
 
 def short_check_lines(plan: Plan, left_out: Sequence[Precondition] = ()) -> Iterator[str]:
@@ -300,22 +328,24 @@ def _precondition_lines(precondition: PreconditionRow, *, wide: bool) -> Iterato
         line += f"{separator} " + precondition.why
     if wide:
         line += f" [{precondition.grade}]"
-    yield line
+    first, *more = advice_lines("", line)  # a command ends its line
+    yield from (first, *("    " + later for later in more))
     if precondition.waived:
         yield f"    overridden: {precondition.waived}"
     elif not precondition.holds and precondition.way_out:
         yield from advice_lines("    next: ", precondition.way_out)
 
 
-def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
+def _change_lines(change: CompletedChange, page: Page) -> Iterator[str]:
     """Yield the title of a finished change, the results of its steps, and the command to run next.
 
     A step can suggest that command in its result "next". Numbers are dropped from the names of results, so that `hsm_1`
     and `hsm_2` are both shown as "hsm".
     """
-    outcome = "Done" if change.operation_id else "Already done"
     results = dict(change.found)
-    yield f"{Mark.REPORTED.glyph} {outcome}: {results.pop(ENDED_EARLY, change.title)}"
+    title = page.clusters.in_sentence(results.pop(ENDED_EARLY, change.title))
+    verdict = outcome_text(ChangeState.DONE, title) if change.operation_id else f"Already done: {title}"
+    yield f"{Mark.REPORTED.glyph} {verdict}"
     next_command = results.pop("next", "") or change.next  # a step's own suggestion replaces the general one
     for name, value in results.items():
         is_in_title = name == "cluster_id" and value in change.title

@@ -25,6 +25,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out as in_parallel
 from hsmctl.base.polling import Wait, outlast_outage, poll_until
 from hsmctl.base.settings.clients import has_client_host
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.action import Action
 from hsmctl.change.rules.event import AfterPause
 from hsmctl.change.rules.impact import Impact
@@ -180,7 +181,7 @@ class CreateHsm(_HsmAction):
             self.service.use(Successors).find_hsm(cluster, creation.needed_for)
         hsms = existing_hsms(cluster, creation.zone)
         if len(hsms) >= creation.wanted:
-            yield f"{creation.zone} has {len(hsms)} HSMs already"
+            yield f"{creation.zone} has {pluralize(len(hsms), 'HSM')} already"
             return {}
         yield "calling CreateHsm"
         try:
@@ -336,7 +337,7 @@ class DeleteHsm(_HsmAction):
     def run(self, results: StepResults) -> Wait[StepResults]:
         hsms = self._check_target(results)
         if len(hsms) <= self.deletion.keep:
-            yield f"{self.deletion.zone} has {len(hsms)} HSMs already"
+            yield f"{self.deletion.zone} has {pluralize(len(hsms), 'HSM')} already"
             return {}
         known_backups = self.before(results)
         yield "calling DeleteHsm"
@@ -589,7 +590,10 @@ def catch_up_step(cluster: Cluster, replaced: str) -> Step:
     """
     remaining = [hsm.hsm_id for hsm in cluster.active_hsms if hsm.hsm_id != replaced] or [replaced]
     wait = WaitForCounts(cluster=cluster.cluster_id, replaced=replaced, remaining=tuple(remaining))
-    return wait.step("wait until the new HSM holds as many token keys as those that remain")
+    return wait.step(
+        "wait until the new HSM holds as many token keys as those that remain",
+        short="wait until the new HSM has all keys",
+    )
 
 
 def remove_steps(
@@ -676,7 +680,8 @@ def _progress_text(cluster: Cluster, zone: str) -> str:
     inactive_hsms = [hsm for hsm in cluster.hsms if hsm.zone == zone and hsm.state is not HsmState.ACTIVE]
     if inactive_hsms:
         return ", ".join(map(_state_text, inactive_hsms))
-    return f"{cluster.cluster_id} is {cluster.state.upper()}, {zone} has {len(existing_hsms(cluster, zone))} HSMs"
+    hsms = pluralize(len(existing_hsms(cluster, zone)), "HSM")
+    return f"{cluster.cluster_id} is {cluster.state.upper()}, {zone} has {hsms}"
 
 
 def _state_text(hsm: Hsm) -> str:

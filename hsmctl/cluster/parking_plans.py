@@ -54,7 +54,7 @@ class ParkingPlans(Service):
         )
         steps = [_with_terms(step, terms) for step in plan.steps]
         if is_in_maintenance:
-            says = "wait until AWS has finished replacing an HSM, and CloudWatch counts its keys"
+            says = "wait until AWS has replaced an HSM, and CloudWatch counts its keys"
             steps = [WaitForMaintenance().step(says), *map(_with_later_counts, steps)]
         return replace(plan, steps=tuple(steps))
 
@@ -169,7 +169,7 @@ class WaitForMaintenance(Action[ParkingPlans]):
 def _with_terms(step: Step, terms: ParkingTerms) -> Step:
     if step.action != ClusterAction.DELETE_HSM or not HsmDeletion.of(step.inputs).last:
         return step
-    return replace(step, says=f"{step.says}, and any HSM that AWS puts in the place of one").with_inputs(terms)
+    return step.with_details(", and any HSM that AWS puts in the place of one").with_inputs(terms)
 
 
 def _with_later_counts(step: Step) -> Step:

@@ -78,6 +78,7 @@ from hsmctl.initialization.rules.up_steps import (
     needs_signature,
     new_zones,
     planned_cluster,
+    with_stages,
 )
 from hsmctl.initialization.typed_passwords import unsaved_warnings
 from hsmctl.initialization.up_hosts import ChosenHosts, UpHost, UpHosts, ca_file_checks, change_checks
@@ -240,7 +241,7 @@ class ClusterUp(Service):
             NOUN,
             f"{action} {request.name} with {pluralize(request.hsms, 'HSM')} in {self.account.region}",
             cluster if cluster.cluster_id else None,
-            steps,
+            with_stages(steps),
             proofs.preconditions,
             subject=request.name,
             warnings=(*self._warnings(cluster, request, target, anchor), *proofs.warnings, *hosts.warnings),

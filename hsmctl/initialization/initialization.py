@@ -633,5 +633,5 @@ def submit_step(submission: InitializeCluster) -> Step:
     """Return the step that calls InitializeCluster."""
     says = "send the signed certificate and the trust anchor to AWS"
     if submission.host and not submission.waived:
-        says = f"check that {submission.host} reaches the HSM, then {says}"
+        return submission.step(f"check that {submission.host} reaches the HSM, then {says}", short=says)
     return submission.step(says)

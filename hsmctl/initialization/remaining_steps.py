@@ -65,7 +65,9 @@ def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
     awaits_offline_ca = target.authority.ca is CaKind.OFFLINE and not target.authority.signed
     if needs_signature(cluster) and awaits_offline_ca:
         says = f"write the CSR to {target.ending.csr_out}, and stop until the offline CA has signed it"
-        export = ExportCsr(ending=target.ending, later=target.later).step(says)
+        export = ExportCsr(ending=target.ending, later=target.later).step(
+            says, short="write the CSR, and stop until the offline CA has signed it"
+        )
         return *creation_steps, fetch_step(), verify_step(target.identity), export
     steps: list[Step] = []
     if needs_signature(cluster):

@@ -60,6 +60,7 @@ from hsmctl.integration.rules.steps import (
     IntegrationAction,
     IntegrationChange,
     choose_service_verb,
+    count_writes,
     describe_writes,
 )
 from hsmctl.integration.server_configuration import other_sites, serves_other_sites
@@ -533,7 +534,7 @@ def host_steps(
     yield SaveFiles().step("back up the current files, to restore them if a test fails")
     if integration.lab_folder and not change.removes:
         yield CopyLabKeys().step(f"give {integration.user} a copy of the lab's keys in {integration.lab_folder}")
-    write = WriteFiles().step(describe_writes(integration, files) + kept)
+    write = WriteFiles().step(describe_writes(integration, files) + kept, short=count_writes(files))
     yield replace(write, effect=Effect.DESTROY, undone_by="integration apply") if change.removes else write
     if change.tests and (service.known or not change.removes):
         tests = " and ".join(dict.fromkeys(test.says for test in change.tests))

@@ -229,7 +229,9 @@ class KeyPlanner:
                 yield self._certificate_step(integration, key)
             if integration.library is HsmLibrary.SUNPKCS11 and not self.options.certificates.csr_folder:
                 says = f"store the certificate of {key.label} with the key, replacing any with the same label and id"
-                yield StoreCertificate(key=key.label).step(says)
+                yield StoreCertificate(key=key.label).step(
+                    says, short=f"store the certificate of {key.label} with the key"
+                )
 
     def _find_key(self, integration: Integration, name: str) -> ServiceKey:
         """Find the private key with this name. The generic product `pkcs11` can also use a secret key."""
@@ -326,13 +328,15 @@ class KeyPlanner:
             path = f"{source.csr_folder}/{integration.name}-{key.kind}.csr"
             check_outputs((Path(path), _REQUEST_FILE))
             says = f"write a certificate signing request for {subject} and {key.label} to {path}"
-            return RequestCertificate(key=key.label, subject=subject, days=days, path=path).step(says)
+            return RequestCertificate(key=key.label, subject=subject, days=days, path=path).step(
+                says, short=f"write a certificate request to {path}"
+            )
         signer = f"signed by {source.ca_key}" if source.ca_key else "self-signed"
         says = f"issue a certificate for {subject} and {key.label}, for {days} days, {signer}"
         issuing = IssueCertificate(key=key.label, subject=subject, days=days)
         if source.ca_key:
             issuing = replace(issuing, ca_key=source.ca_key, ca_token=source.ca_token, ca_certificate=ca_pem)
-        return issuing.step(says)
+        return issuing.step(says, short=f"issue a {'' if source.ca_key else 'self-signed '}certificate for {key.label}")
 
     def _installed_certificate(self, key: ServiceKey) -> ServiceCertificate | None:
         """Return the certificate that a new one succeeds."""

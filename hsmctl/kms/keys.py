@@ -83,7 +83,7 @@ class KmsKeys(Service):
         tagged_key_json = json.dumps(asdict(replace(new, tags={**new.tags, REQUEST_TAG: str(uuid.uuid4())})))
         says = f"create a KMS key ({new.spec}, {new.usage}) with {'your' if new.policy else 'the default'} key policy"
         alias_step = CreateAlias(alias=new.alias).step(f"create {new.alias}")
-        create_step = CreateKey(new=tagged_key_json).step(says)
+        create_step = CreateKey(new=tagged_key_json).step(says, short=f"create a KMS key ({new.spec}, {new.usage})")
         if new.policy:
             create_step = replace(create_step, permissions=(*create_step.permissions, "kms:PutKeyPolicy"))
         return (

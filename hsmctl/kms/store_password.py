@@ -83,7 +83,11 @@ class StorePasswords(Service):
             access = replace(access, host=AdminAccess.of(preconditions[0].inputs).host)
         setting = SetKmsUser(access=access, renew="yes" if storage_to_renew else None)
         password_change = self._describe_password_change(access.cluster_id, storage_to_renew)
-        return setting.step(f"{password_change}; create the user where it is missing", *preconditions)
+        return setting.step(
+            f"{password_change}; create the user where it is missing",
+            *preconditions,
+            short=f"set the password of {KMS_USER}",
+        )
 
     def _describe_password_change(self, cluster_id: str, storage_to_renew: PasswordStorage | None) -> str:
         """Return the plan's text on which password kmsuser gets, and where it is stored."""

@@ -27,6 +27,7 @@ _OLDER_UNREAD = "older records are missing: this machine has only a summary of t
 _RESULT_KINDS = frozenset(
     {
         *("step-done", "step-failed", "step-hindered", "operation-finished", "operation-refused"),
+        "operation-fell-short",
         *("key-generated", "key-imported", "key-deleted", "key-disabled", "key-enabled", "key-renamed"),
         *("key-not-generated", "key-generate-unknown", "canary-gone", "transport-gone", "transport-left"),
         *("key-imported-into-kms", "key-store-error", "backup-drill"),

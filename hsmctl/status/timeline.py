@@ -201,7 +201,8 @@ class Timelines(Service):
         return answers
 
     def _journal_events(self, scope: _Scope) -> _SourceEvents:
-        events = [*journal_events(self.journal.records(scope.since), scope.cluster_id)]
+        records = self.journal.records(scope.since)
+        events = [*journal_events(records, scope.cluster_id, self.connection.operations.running_by)]
         with suppress(HsmctlError):  # the query about the interfaces reports it
             for cluster in self.account.describe_clusters([scope.cluster_id]):
                 events += replacement_events(self.use(Successors).roster(cluster), scope.until)

@@ -19,7 +19,7 @@ from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.base.stored_commands import restore_advice
-from hsmctl.change.rules.event import ENDED_EARLY
+from hsmctl.change.rules.event import ENDED_EARLY, ENDING_WHY
 from hsmctl.change.rules.plan import (
     CONFIRMED_BY,
     Effect,
@@ -33,6 +33,9 @@ from hsmctl.change.rules.shared_actions import SharedAction
 
 type StepResults = Mapping[str, str]
 """Values by name that steps have returned for later steps, such as the id of a new HSM."""
+
+FELL_SHORT = "operation-fell-short"
+"""The kind of record that follows `operation-finished` if the steps have not achieved all that was asked."""
 
 _WAITS_FOR_AWS = (
     SharedAction.WAIT_BACKUP,
@@ -177,6 +180,8 @@ class Operation:
     """The machine that started or last resumed it; empty without a shared state."""
     overridden: tuple[Precondition, ...] = ()
     """The failed checks that an operator has waived when resuming it."""
+    shortfall: str = ""
+    """Why a finished operation has not achieved all that was asked; empty if it has."""
 
     def with_done(self, results_by_number: Mapping[int, StepResults]) -> Operation:
         """Return the operation with these steps done."""
@@ -297,8 +302,15 @@ def _apply_to_operation(operation: Operation, record: Mapping[str, Any]) -> Oper
     if machine != operation.machine and kind != "operation-abandoned":
         return operation  # a late record of a machine from which another one has taken the operation over
     if kind in _FINAL_STATES:
-        operation = _with_early_end(operation, dict(record.get("found", {})))
-        return replace(operation, state=_FINAL_STATES[kind], reason=str(record.get("reason", "")))
+        final_results = dict(record.get("found", {}))
+        return replace(
+            _with_early_end(operation, final_results),
+            state=_FINAL_STATES[kind],
+            reason=str(record.get("reason", "")),
+            shortfall=str(final_results[ENDED_EARLY]) if ENDING_WHY in final_results else "",
+        )
+    if kind == FELL_SHORT:
+        return replace(operation, shortfall=str(record["shortfall"]))
     if kind in _STEP_UPDATES and 1 <= record["number"] <= len(operation.steps):
         update = _STEP_UPDATES[kind]
         index = record["number"] - 1

@@ -26,7 +26,7 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 
 from hsmctl.aws.cluster import ClusterState
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import pluralize, with_short_paths
 from hsmctl.base.typed_json import StoredForm, read_as
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER
@@ -42,6 +42,8 @@ PLAN_AGAIN = "run the command again; first abandon the operation if it is open"
 
 CONFIRMED_BY = 6
 """How many last characters of the id confirm a change that cannot be undone."""
+
+LONGEST_HEADING = 70
 
 
 class Effect(StrEnum):
@@ -61,7 +63,7 @@ class Step:
     action: str
     """Its kind; each area has an enum of its own. One of a newer version can be listed, but not run."""
     says: str
-    """What the step does, in words for the operator."""
+    """All that the step does, in words for the operator."""
     effect: Effect = Effect.CHANGE
     inputs: Mapping[str, str] = field(default_factory=dict)
     """Values known when planning; the results of earlier steps are added."""
@@ -81,15 +83,35 @@ class Step:
     """For a step that destroys: the days after which it cannot be undone, if that is not at once."""
     undone_by: str = ""
     """For a step that destroys: the command that undoes it, such as `mtls release`, if there is one."""
+    short: str = ""
+    """What it does without its conditions and details, if `says` has any."""
+    stage: str = ""
+    """The name of the part of a long plan that it belongs to. Such a plan shows a line for each stage."""
 
     @property
     def heading(self) -> str:
-        """What it does, without the conditions that follow a semicolon."""
-        return self.says.partition("; ")[0]
+        """Its one line in a plan and in the progress. Long paths are cut to fit; names never are."""
+        return with_short_paths(self.short or self.says, LONGEST_HEADING)
+
+    def with_details(self, details: str) -> Step:
+        """Return the step with words added to `says`, which its heading leaves out."""
+        return replace(self, says=self.says + details, short=self.short or self.says)
 
     def with_inputs(self, inputs: Inputs) -> Step:
         """Return the step with further inputs, which replace those of the same name."""
         return replace(self, inputs={**self.inputs, **inputs.stored()})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Prequel:
+    """The operation that a plan continues. People see both as one change."""
+
+    operation_id: str
+    title: str
+    done: tuple[str, ...]
+    """The headings of its rows that have run."""
+    row_count: int
+    """How many rows come before the first of the plan that continues it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -124,6 +146,19 @@ class Plan:
     """Whether everything that its steps set had the wanted value when it was made."""
     checked_actions: tuple[str, ...] = ()
     """The actions of which the planner has read whom they affect. The engine reads that for all others."""
+    hsm_count: int | None = None
+    """For a plan that adds or deletes HSMs: how many the cluster has before it."""
+    prequel: Prequel | None = None
+
+    @property
+    def job_title(self) -> str:
+        """Return the title of what the operator has asked for."""
+        return self.prequel.title if self.prequel else self.title
+
+    @property
+    def earlier_row_count(self) -> int:
+        """Return the number after which its own rows are counted."""
+        return self.prequel.row_count if self.prequel else 0
 
     @property
     def target(self) -> str:

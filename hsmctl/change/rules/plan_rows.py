@@ -74,3 +74,20 @@ def _with_wait(row: PlanRow, number: int, wait: Step) -> PlanRow:
     usual = sum(filter(None, (row.step.usual, wait.usual)), timedelta()) or None
     step = replace(row.step, usual=usual, preconditions=(*row.step.preconditions, *wait.preconditions))
     return PlanRow(row.number, step, (*row.step_numbers, number))
+
+
+def rows_by_stage(rows: Sequence[PlanRow]) -> list[PlanRow]:
+    """Return one row for each stage, with the gravest effect of its steps. A row without one joins that before it."""
+    stages: dict[str, list[PlanRow]] = {}
+    stage = ""
+    for row in rows:
+        stage = row.step.stage or stage
+        stages.setdefault(stage, []).append(row)
+    return [_as_one_row(number, *entry) for number, entry in enumerate(stages.items(), 1)]
+
+
+def _as_one_row(number: int, stage: str, rows: Sequence[PlanRow]) -> PlanRow:
+    gravest = max((row.step for row in rows), key=lambda step: list(Effect).index(step.effect))
+    usual = sum((row.step.usual for row in rows if row.step.usual), timedelta()) or None
+    step_numbers = sorted(step_number for row in rows for step_number in row.step_numbers)
+    return PlanRow(number, replace(gravest, says=stage, short="", usual=usual), tuple(step_numbers))

@@ -46,7 +46,8 @@ def _merge_steps(steps: Sequence[Step]) -> Step:
     if len(steps) == 1:
         return first
     says = f"{first.group} ({pluralize(len(steps), 'key')}): {_first_labels([step.key_label for step in steps])}"
-    return replace(first, says=says, preconditions=tuple(check for step in steps for check in step.preconditions))
+    preconditions = tuple(check for step in steps for check in step.preconditions)
+    return replace(first, says=says, short="", preconditions=preconditions)
 
 
 def _merge_checks(checks: Sequence[Precondition]) -> Precondition:

@@ -160,8 +160,8 @@ def with_old_addresses(steps: Sequence[Step], old_addresses: Mapping[str, Sequen
         if not unused_addresses.get(creation.zone):
             return step
         address = unused_addresses[creation.zone].pop(0)
-        says = f"{step.says}, at its old address {address} if that is free"
-        return replace(step, says=says, inputs=replace(creation, old_address=address).stored())
+        step = step.with_details(f", at its old address {address} if that is free")
+        return replace(step, inputs=replace(creation, old_address=address).stored())
 
     return tuple(map(with_old_address, steps))
 

@@ -4,7 +4,7 @@
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState
@@ -194,6 +194,12 @@ def group_steps_by_stage(steps: tuple[Step, ...]) -> dict[UpStage, list[int]]:
             stage = _STAGES.get(step.action, stage)
         numbers_by_stage.setdefault(stage, []).append(number)
     return numbers_by_stage
+
+
+def with_stages(steps: tuple[Step, ...]) -> tuple[Step, ...]:
+    """Return the steps, each with the name of its stage."""
+    stages = {number: stage for stage, numbers in group_steps_by_stage(steps).items() for number in numbers}
+    return tuple(replace(step, stage=str(stages[number])) for number, step in enumerate(steps, 1))
 
 
 def has_addresses(state: ClientState, cluster: Cluster) -> bool:

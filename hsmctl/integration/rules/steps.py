@@ -161,6 +161,13 @@ def describe_writes(integration: Integration, files: FileChanges) -> str:
     return "; ".join(phrases)
 
 
+def count_writes(files: FileChanges) -> str:
+    """Say how many files are written and deleted, such as `write 1 file, and delete 9 files`."""
+    written_count = sum(map(bool, files.values()))
+    counts = {"write": written_count, "delete": len(files) - written_count}
+    return ", and ".join(f"{verb} {pluralize(count, 'file')}" for verb, count in counts.items() if count)
+
+
 def choose_service_verb(change: IntegrationChange, files: FileChanges, service: ServiceState) -> str:
     """Choose whether the service is reloaded or restarted. A restart also starts a stopped service.
 

@@ -574,7 +574,9 @@ def _create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyA
         making = MakeQuorumKey(
             key=key_fields, shared_with=access.users, use_quorum=access.use_quorum, manage_quorum=access.manage_quorum
         )
-    return replace(making.step(says + ability), inputs={**making.stored(), **token})
+    return replace(
+        making.step(says + ability, short=f"create {old.algorithm} {labels}"), inputs={**making.stored(), **token}
+    )
 
 
 def _creation_results(spec: KeySpec, created: Iterable[Key]) -> StepResults:

@@ -27,7 +27,7 @@ from hsmctl.change.rules.impact import REPEAT, Impact, finish_by_sync_check
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER
 from hsmctl.change.rules.operation import Operation, StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import LONGEST_HEADING, Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
@@ -524,7 +524,9 @@ def _replication_steps(
     """Yield the steps that replicate users, the crypto user's own keys and those of others, and then compare."""
     if users:
         says = f"replicate {pluralize(len(users), 'user')} as {route.admin}: {', '.join(users)}"
-        yield ReplicateUsers(route=replace(route, items=tuple(users))).step(says)
+        yield ReplicateUsers(route=replace(route, items=tuple(users))).step(
+            says, short=says.partition(":")[0] if len(says) > LONGEST_HEADING else ""
+        )
     for keys, admin in ((own_keys, ""), (foreign_keys, route.admin)):
         for batch in batched(keys, _KEYS_PER_STEP):
             as_admin = f" as {admin}" if admin else ""

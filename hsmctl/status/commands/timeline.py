@@ -31,7 +31,7 @@ from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Ti
 from hsmctl.status.timeline import Timelines
 
 _MAX_NAME = 17
-"""Most characters of an id or a caller in the table."""
+"""Most characters of a caller in the table."""
 _CSV_COLUMNS = "at source weight who address on what says key_label failed grade reference"
 
 
@@ -45,6 +45,8 @@ class TimelineEventRow:
     what: str
     """The operation, opcode or kind of record."""
     says: str
+    title: str
+    """What happened in plain words, without API names and opcodes."""
     who: str | None
     who_is_inferred: bool
     """Whether `who` is a guess, because the user logged in with another session than the one of the command."""
@@ -203,6 +205,7 @@ def _event_row(event: TimelineEvent) -> TimelineEventRow:
         source=event.source,
         what=event.what,
         says=event.says,
+        title=event.title or event.says,
         who=event.who or None,
         who_is_inferred=event.is_who_inferred,
         key_label=event.key_label or None,
@@ -259,8 +262,8 @@ def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
         Column(title="SOURCE", cell=lambda line: line.first.source),
         Column(title="WHO", cell=partial(_caller_cell, wide=page.wide)),
         Column(title="ADDRESS", cell=lambda line: line.first.address or "", wide=True),
-        Column(title="RESOURCE", cell=partial(_resource_cell, wide=page.wide)),
-        Column(title="WHAT", cell=_event_text),
+        Column(title="RESOURCE", cell=partial(_resource_cell, page=page)),
+        Column(title="WHAT", cell=partial(_event_text, page=page)),
         Column(title="EVIDENCE", cell=lambda line: line.first.grade, wide=True),
         Column(title="REFERENCE", cell=lambda line: line.first.reference or "", wide=True),
     )
@@ -295,7 +298,7 @@ def _incomplete_reasons(sources: Sequence[SourceReadRow]) -> Iterator[str]:
         yield f"{source} ({', '.join(names)}): {why}"
 
 
-def _event_text(line: EventGroup[TimelineEventRow]) -> str:
+def _event_text(line: EventGroup[TimelineEventRow], *, page: Page) -> str:
     if len(line.members) > 1:
         text = f"{len(line.members)} × {line.kind}"
         labels = [event.key_label for event in line.members if event.key_label]
@@ -305,15 +308,18 @@ def _event_text(line: EventGroup[TimelineEventRow]) -> str:
             text += f", and {unlabelled} without a known label"
         return f"{text}: FAILED, {line.first.failed}" if line.first.failed else text
     event = line.first
-    if event.failed:
-        return f"{event.says}: FAILED, {event.failed}"
-    return event.says
+    if page.wide:
+        return f"{event.says}: FAILED, {event.failed}" if event.failed else event.says
+    title = page.clusters.in_sentence(event.title[:1].upper() + event.title[1:])
+    return f"{title}: {event.failed}" if event.failed and event.failed not in title else title
 
 
-def _resource_cell(line: EventGroup[TimelineEventRow], *, wide: bool) -> str:
-    if wide:
+def _resource_cell(line: EventGroup[TimelineEventRow], *, page: Page) -> str:
+    """Return what an event is about; nothing for the cluster itself, which the first line names."""
+    if page.wide:
         return " ".join(line.first.on)
-    return shorten(resource_text(line.first.on), _MAX_NAME)
+    resource = resource_text(line.first.on)
+    return "" if resource.startswith("cluster-") else resource
 
 
 def _caller_cell(line: EventGroup[TimelineEventRow], *, wide: bool) -> str:

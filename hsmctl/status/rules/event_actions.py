@@ -18,7 +18,7 @@ from datetime import datetime, timedelta
 from itertools import chain
 
 from hsmctl.change.rules.operation import Operation, OperationState
-from hsmctl.change.rules.outcome import ChangeState, change_state, change_title, outcome_text
+from hsmctl.change.rules.outcome import ChangeState, change_state, change_title, jobs, outcome_text
 from hsmctl.change.rules.plan import Step
 from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -65,9 +65,9 @@ def join_into_actions(
     routine = {*_routine_deletions(events, since), *_single_failed_logins(events)}
     reweighted_events = [replace(event, weight=Importance.CHANGE) if event in routine else event for event in events]
     joined = _with_deleted_keys(_with_labelled_keys(_with_follow_ups(reweighted_events)))
-    for operation in operations:
-        state = change_state(operation, is_running=operation.operation_id in running_ids)
-        joined = _with_operation(joined, operation, state)
+    for job in jobs(operations):
+        state = change_state(job[-1], is_running=job[-1].operation_id in running_ids)
+        joined = _with_job(joined, job, state)
     return sorted(joined, key=lambda event: event.at)
 
 
@@ -198,24 +198,24 @@ def _with_deleted_keys(events: list[TimelineEvent]) -> list[TimelineEvent]:
     return others
 
 
-def _with_operation(events: list[TimelineEvent], operation: Operation, state: ChangeState) -> list[TimelineEvent]:
-    """Replace the records of an operation, and the events that it caused, by one action at the time of its outcome."""
-    records = [
-        event for event in events if event.source is EventSource.JOURNAL and event.reference == operation.operation_id
-    ]
+def _with_job(events: list[TimelineEvent], job: Sequence[Operation], state: ChangeState) -> list[TimelineEvent]:
+    """Replace the records of a change, and the events that it caused, by one action at the time of its outcome."""
+    operation = job[-1]
+    operation_ids = {each.operation_id for each in job}
+    records = [event for event in events if event.source is EventSource.JOURNAL and event.reference in operation_ids]
     if not records:
         return events
     parts: list[TimelineEvent] = []
     others: list[TimelineEvent] = []
     for event in events:
-        is_part = event.reference == operation.operation_id or _is_effect(event, operation, records)
+        is_part = event.reference in operation_ids or _is_effect(event, job[0], records)
         (parts if is_part else others).append(event)
     title = outcome_text(state, change_title(operation))
     action = with_parts(replace(records[0], title=title, failed=operation.error, change=state), parts)
     if state is not ChangeState.RUNNING:
         action = replace(action, at=operation.updated_at or action.at)
     if operation.state is OperationState.FINISHED:
-        action = replace(action, failed="", weight=Importance.CHANGE)
+        action = replace(action, failed=operation.shortfall, weight=Importance.CHANGE)
     return [*others, action]
 
 

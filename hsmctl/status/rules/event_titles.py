@@ -1,4 +1,4 @@
-"""Gives events short titles in plain words, for the terminal UI.
+"""Gives events short titles in plain words, for `timeline` and the terminal UI.
 
 Every title begins with its outcome, so that a line which is cut at its end stays true. `CreateHsm` becomes "added HSM",
 the opcode `CN_DELETE_USER` "deleted user bob", and its failure "could not delete user bob".
@@ -56,7 +56,7 @@ _USER_ACTIONS: Mapping[str, str] = {
     "CN_CREATE_CO": "create admin {}",
     "CN_CREATE_APPLIANCE_USER": "create appliance user {}",
     "CN_DELETE_USER": "delete user {}",
-    "CN_CHANGE_PSWD": "change password of user {}",
+    "CN_CHANGE_PSWD": "change the password of {}",
 }
 _ACTIONS: Mapping[str, str] = {
     **_USER_ACTIONS,

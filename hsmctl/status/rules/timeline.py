@@ -8,7 +8,7 @@ Every event names its source. A source that could not be read is listed too, bec
 proves nothing. CloudTrail is late by about five minutes, and up to fifteen; audit logs may be late too.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -19,8 +19,9 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.base.text_format import instant
-from hsmctl.change.rules.operation import Operation, operations
-from hsmctl.change.rules.outcome import ChangeState, change_title, outcome_text
+from hsmctl.change.rules.event import ENDED_EARLY
+from hsmctl.change.rules.operation import Operation, OperationState, operations
+from hsmctl.change.rules.outcome import ChangeState, job_result, jobs
 from hsmctl.change.rules.plan import Effect
 from hsmctl.cluster.rules.audit_log import (
     ALARMING,
@@ -65,8 +66,7 @@ _SERVICE_EVENTS = {
 """Events that CloudHSM writes about its own work (user guide, get-api-logs)."""
 
 
-_CLOSING_RECORDS = {"operation-finished": ChangeState.DONE, "operation-refused": ChangeState.FAILED}
-"""The records whose outcome has another word on the screens."""
+_CLOSING_RECORDS = ("operation-finished", "operation-refused", "operation-abandoned")
 
 
 class EventSource(StrEnum):
@@ -397,26 +397,50 @@ def _convert_gap(hsm_id: str, gap: MissingEntries, now: datetime) -> TimelineEve
     )
 
 
-def journal_events(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator[TimelineEvent]:
+def journal_events(
+    records: Iterable[Mapping[str, Any]], cluster_id: str, is_running: Callable[[Operation], object] = bool
+) -> Iterator[TimelineEvent]:
     """Yield the events of a cluster from hsmctl's journal: operations, initializations and holds.
 
     Each record has its "kind" and its time "at". A record of an operation has that operation's id in "operation", and
     for a step its "number". Other records name their "cluster", and may have a text in "what" or "reason".
+
+    Args:
+        is_running: Says whether a process runs an open operation. If none does, an event says how it has ended.
     """
     entries = [dict(record) for record in records]
     cluster_operations = {
         operation.operation_id: operation for operation in operations(entries) if operation.target == cluster_id
     }
+    last_ids = {job[-1].operation_id for job in jobs(cluster_operations.values())}
+    last_records = {}
     for record in entries:
         operation = cluster_operations.get(str(record.get("operation", "")))
         if operation is not None:
+            last_records[operation.operation_id] = record
             if says := _operation_text(record, operation):
-                event = _convert_record(record, says, cluster_id, operation.caller)
-                if state := _CLOSING_RECORDS.get(record["kind"]):
-                    event = replace(event, title=outcome_text(state, change_title(operation)))
-                yield event
+                title = _operation_title(record, operation, is_last=operation.operation_id in last_ids)
+                yield replace(_convert_record(record, says, cluster_id, operation.caller), title=title)
         elif record.get("cluster") == cluster_id:
             yield _convert_record(record, _cluster_text(record), cluster_id, "")
+    for operation in cluster_operations.values():
+        if operation.state is OperationState.OPEN and not is_running(operation):
+            record = {**last_records[operation.operation_id], "kind": "operation-open", "error": ""}
+            event = _convert_record(record, f"not finished: {operation.plan.title}", cluster_id, operation.caller)
+            yield replace(event, title=job_result(operation).verdict)
+
+
+def _operation_title(record: Mapping[str, Any], operation: Operation, *, is_last: bool) -> str:
+    """Return the title of a record of an operation. Only the last operation of a change has its result."""
+    kind = record["kind"]
+    if kind in _CLOSING_RECORDS:
+        return job_result(operation).verdict if is_last else operation.found.get(ENDED_EARLY, "")
+    if kind == "operation-started" and operation.plan.prequel:
+        return f"continued: {operation.plan.job_title}"
+    step = next((journaled.step for journaled in operation.steps if journaled.number == record.get("number")), None)
+    if step is None:
+        return ""
+    return f"step {'done' if kind == 'step-done' else 'failed'}: {step.heading}"
 
 
 def replacement_events(roster: Roster, until: datetime) -> Iterator[TimelineEvent]:
@@ -455,7 +479,8 @@ def _operation_text(record: Mapping[str, Any], operation: Operation) -> str:
     """Return the text for a record of an operation; empty for the end of a wait, which is not shown."""
     step = next((journaled.step for journaled in operation.steps if journaled.number == record.get("number")), None)
     if step is None:
-        title = change_title(operation) if record["kind"] in _CLOSING_RECORDS else operation.plan.title
+        has_ended = record["kind"] in ("operation-finished", "operation-refused")
+        title = operation.found.get(ENDED_EARLY, operation.plan.title) if has_ended else operation.plan.title
         return _record_text(record, title, "")
     if step.effect is Effect.WAIT and record["kind"] == "step-done":
         return ""

@@ -95,7 +95,7 @@ class RepairGuard:
                 check = replace(check, why=f"{check.problem}: " + check.why)
             if error := self.leaving.counts.error:
                 check = replace(check, why=check.why.removesuffix(".") + f". The counts could not be read: {error}")
-            check = replace(check, what=f"{self._hsm_id} is deleted only on proof")
+            check = replace(check, what=f"{self._hsm_id} is deleted only after a full listing")
             return check.ending_early(f"{self._hsm_id} is kept")
         if not check.holds:
             return check
