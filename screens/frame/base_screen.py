@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from textual import on
 from textual.app import ComposeResult
 from textual.events import Key
+from textual.widgets import Input
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, UsageError
@@ -273,8 +274,10 @@ class BaseScreen(DataScreen):
         self.navigation.go(noun, name)
 
     def action_back(self) -> None:
-        """Remove the filter, show all panels again, or go up."""
-        if self._row_filter.is_open:
+        """Dismiss the result of a change, remove the filter, show all panels again, or go up."""
+        if self.hsmctl_app.results and not isinstance(self.focused, Input):
+            self.hsmctl_app.dismiss_results()
+        elif self._row_filter.is_open:
             self._row_filter.leave(drop=True)
         elif self._zoom.is_on:
             self._zoom.end()

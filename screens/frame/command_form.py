@@ -21,7 +21,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, first, prepare_initial_form
+from hsmctl.app.form_fields import (
+    Field,
+    FieldKind,
+    FieldValues,
+    Form,
+    FormAnswer,
+    ResultSummary,
+    first,
+    prepare_initial_form,
+)
 from hsmctl.base.errors import Conflict, HsmctlError, LoginBlocked, PinRefused, UsageError
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.screens.forms.admin_access import read_admin_needs
@@ -511,7 +520,10 @@ class _FormRun:
         app = self.screen.hsmctl_app
         if isinstance(answer, FormAnswer):
             self.window.leave()
-            show_answer(self.screen, self.form, answer)
+            if self.form.changes and answer.summary and not (answer.code or answer.summary.document):
+                self._show_as_result(answer, answer.summary)
+            else:
+                show_answer(self.screen, self.form, answer)
             if self.form.changes:
                 self._select_result(values)
                 # Everything read so far may be outdated now; `look` below reads only what is due.
@@ -523,6 +535,15 @@ class _FormRun:
             app.background_commands.add(" ".join(self.form.path), answer)
         elif self.form.changes:
             self.screen.notify(CANCELLED)
+
+    def _show_as_result(self, answer: FormAnswer, summary: ResultSummary) -> None:
+        """End a change without a plan like one with a plan. Operations keeps its whole output."""
+        from hsmctl.screens.state.words.change_notice import notice_of_summary
+
+        app = self.screen.hsmctl_app
+        app.background_commands.keep(summary.headline, answer)
+        app.dismiss_results()
+        app.show_result(notice_of_summary(summary))
 
 
 def _approval_file(screen: BaseScreen, form: Form) -> FieldValues:

@@ -17,13 +17,11 @@ from typing import TYPE_CHECKING, Any
 
 from textual.worker import WorkerError
 
-from hsmctl.access.proof_result import LOGIN_WORKS, PASSWORD_TEST
 from hsmctl.app.plan_secrets import PlanSecrets, RefusedAnswer, SecretQuestion
 from hsmctl.app.plans import ask_to_resume, client_choice, playbook_of, with_warnings
 from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.text_format import clip_long_words
 from hsmctl.change.rules.operation import Operation, StepState, new_operation
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.shared_inputs import StepAccess
@@ -35,11 +33,9 @@ from hsmctl.screens.state.commands.command_list import INITIALIZATION, RESUME
 from hsmctl.screens.state.commands.plan_offer import PlanFix, PlanOffer
 from hsmctl.screens.state.commands.shared_forms import APPROVE
 from hsmctl.screens.state.session.session_group import context_name
-from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
 
 if TYPE_CHECKING:
-    from textual.notifications import SeverityLevel
     from textual.worker import Worker
 
     from hsmctl.app.form_fields import Field
@@ -175,19 +171,10 @@ async def _wait_for_approvals(
 
 
 async def _wait_for_result(app: SessionApp, window: WaitWindow, change: Coroutine[None, None, RunningChange]) -> None:
-    """Wait for a change of keys, and show in a window what went wrong. Escape leaves it running."""
-    from hsmctl.screens.widgets.plan_result import result_lines
-    from hsmctl.screens.widgets.result_window import ResultWindow
-
-    awaited: asyncio.Future[RunningChange] = asyncio.get_running_loop().create_future()
-    _start_in_background(app, change, awaited)
+    """Wait for a change of keys, so that the next keys act on the new list. Escape leaves it running."""
+    applying = _start_in_background(app, change)
     window.say("Applying the plan", "esc leaves it running")
-    if run := await window.wait(awaited):
-        window.leave()
-        if lines := list(result_lines(run)):
-            app.push_screen(ResultWindow(run.outcome, lines))
-        else:
-            app.notify(clip_long_words(run.outcome), markup=False)
+    await window.wait(_wait_for_workers([applying]))
 
 
 async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation: Operation) -> None:
@@ -379,48 +366,23 @@ async def changes_allowed(session: ContextSession, window: WaitWindow) -> bool:
     return session.arming.armed
 
 
-def _start_in_background(
-    app: SessionApp, change: Coroutine[None, None, RunningChange], awaited: asyncio.Future[RunningChange] | None = None
-) -> None:
+def _start_in_background(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> Worker[None]:
     """Apply a change in the background, whatever screen is shown. The messages about earlier ones leave."""
     app.clear_notifications()
-    applying = app.run_worker(_show_result(app, change, awaited), group=_OPERATIONS)
+    app.dismiss_results()
+    applying = app.run_worker(_show_result(app, change), group=_OPERATIONS)
     allow_asking("continue the plan that you applied", applying)
+    return applying
 
 
-async def _show_result(
-    app: SessionApp, change: Coroutine[None, None, RunningChange], awaited: asyncio.Future[RunningChange] | None = None
-) -> None:
-    """Wait for the change; pass its result to `awaited`, or show a notification if nothing waits for it.
+async def _show_result(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> None:
+    """Wait for the change and show its result. All screens then read their data again (`look_anew`)."""
+    from hsmctl.screens.state.words.change_notice import notice_of_run
+    from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
-    All screens then read their data again (`look_anew`).
-    """
     run = await change
-    if awaited is None or awaited.cancelled():
-        _notify_result(app, run)
-    else:
-        awaited.set_result(run)
+    notice = notice_of_run(run)
+    app.show_result(notice)
+    if notice.lines and isinstance(app.screen, ConfirmWindow):  # it was the fix of a plan, which covers the result
+        app.notify(notice.lines[0], title=notice.verdict, severity="warning", markup=False)
     app.look_anew()
-
-
-def _notify_result(app: SessionApp, run: RunningChange) -> None:
-    """Show how an operation has ended, in the colour of that outcome, or of a danger or doubt that it has left.
-
-    The "x" in the text is a key that the user can press.
-    """
-    severity: SeverityLevel = "information"
-    text = "x shows the result"
-    if run.was_stopped:
-        severity = "warning"
-        text = f"{run.billing} {run.how_to_continue}".lstrip()
-    elif run.error is not None:
-        severity = "error"
-        text = capital(error_text(run.error))
-    elif run.results.get(PASSWORD_TEST, LOGIN_WORKS) != LOGIN_WORKS:
-        severity = "warning"
-        text = f"The password is set; {run.results[PASSWORD_TEST]}"
-    if run.risk:
-        severity = "error"
-        text = f"{run.risk}. {text}"
-    timeout = None if severity == "information" else 15
-    app.notify(text, title=clip_long_words(run.outcome), severity=severity, markup=False, timeout=timeout)

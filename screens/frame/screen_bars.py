@@ -100,13 +100,13 @@ class ScreenBars:
         self.key_line.show([(self._menu.shortcut(command), command) for command in (*usable, *_ALWAYS_SHOWN)])
 
     def _update_strip(self) -> None:
-        """Show running operations and stopped checks above the key line; the widget exists only while there are any."""
+        """Show results, running operations and stopped checks; their widget exists only while there are any."""
         screen = self._screen
         app = screen.hsmctl_app
         runs = [run for member in app.sessions.members for run in member.running]
         commands = app.background_commands.titles
         notice = self._stopped_checks_notice()
-        if not (runs or commands or notice):
+        if not (runs or commands or notice or app.results):
             if self._strip:
                 self._strip.remove()
                 self._strip = None
@@ -118,7 +118,7 @@ class ScreenBars:
 
             self._strip = OperationStrip()
             screen.mount(self._strip, before=self.key_line)
-        self._strip.show_running(runs, commands, screen.session.connection.clock.now(), notice)
+        self._strip.show_running(runs, commands, screen.session.connection.clock.now(), notice, app.results)
 
     def _stopped_checks_notice(self) -> Spans:
         """Say why checks have stopped, and how to go on. The cluster on the screen comes first."""

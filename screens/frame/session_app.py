@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 
     from hsmctl.aws.cluster import Cluster
     from hsmctl.screens.state.facts.sync_check import CheckOptions
+    from hsmctl.screens.state.words.change_notice import ChangeNotice
 
 LAB_EVERY = 15.0
 """Seconds between two refreshes in the lab."""
@@ -92,6 +93,8 @@ class SessionApp(BaseApp[None]):
         self.every = self.usual_interval if every is None else every
         """Refresh interval in seconds; 0 means only by hand."""
         self.background_commands = BackgroundCommands(self, self.update_header, self.look_anew)
+        self.results: tuple[ChangeNotice, ...] = ()
+        """How the changes have ended since the last one began, until that is dismissed."""
         self._cluster_id = ""
         self.last_token: ShownToken | None = None
         """The token whose screens were shown last, unless a cluster or all clusters were shown since."""
@@ -223,6 +226,16 @@ class SessionApp(BaseApp[None]):
         for session in self.sessions.members:
             if session.has_news:
                 self._start_worker(session.refresh_status, "look")
+
+    def show_result(self, notice: ChangeNotice) -> None:
+        """Show how a change has ended, on every screen."""
+        self.results += (notice,)
+        self.update_header()
+
+    def dismiss_results(self) -> None:
+        """Remove the results of changes from the screens."""
+        self.results = ()
+        self.update_header()
 
     def show_error(self, error: HsmctlError) -> None:
         """Show an error and its next step for a moment."""

@@ -20,7 +20,7 @@ from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, elapsed_text, instant, pluralize
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
-from hsmctl.change.rules.outcome import ChangeState, change_state, change_title, outcome_text
+from hsmctl.change.rules.outcome import ChangeState, change_state, change_title, jobs, outcome_text
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.plan_rows import row_state
 from hsmctl.cluster.rules.takeover import takeover_warning_after
@@ -105,8 +105,8 @@ class OperationEntry:
 
     @property
     def outcome(self) -> str:
-        """Return its state and title, as its toast and its event have them."""
-        title = self.plan.title
+        """Return its state and title, as its result and its event have them."""
+        title = self.plan.job_title
         if self.run is not None:
             title = self.run.title
         elif self.journaled is not None:
@@ -147,8 +147,8 @@ class OperationEntry:
             if self.run.error.hint:
                 return str(self.run.error) + " · " + self.run.error.hint
             return str(self.run.error)
-        if self.journaled and self.journaled.error:
-            return self.journaled.error
+        if self.journaled:
+            return self.journaled.shortfall or self.journaled.error
         return ""
 
     @property
@@ -210,7 +210,8 @@ def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
         stopped = f"Stopped; requests already sent continue. {entry.run.billing}"
         yield from note_lines(sign(Mark.ATTENTION), stopped.rstrip(), width)
     elif entry.error:
-        yield from note_lines(sign(Mark.BAD), entry.error, width)
+        mark = Mark.ATTENTION if entry.state is ChangeState.PARTLY_DONE else Mark.BAD
+        yield from note_lines(sign(mark), entry.error, width)
     elif entry.interrupted:
         says = "Stopped; it is not known whether the last step was completed"
         yield from note_lines(sign(Mark.ATTENTION), says, width)
@@ -367,7 +368,7 @@ class OperationScreen(BaseScreen):
         entry = self.operations.current
         if entry is None:
             return super().detail_title
-        return capital(entry.plan.title)
+        return capital(entry.plan.job_title)
 
     @property
     def data_time(self) -> datetime | None:
@@ -386,6 +387,7 @@ class OperationScreen(BaseScreen):
         self._runs_seen = len(self.session.fleet.runs)
         if runs:
             self.operations.select_when_listed(runs[-1].identity)
+        self.hsmctl_app.dismiss_results()  # this screen has them in full
 
     def show(self) -> None:
         """Combine running changes with the journal, newest first."""
@@ -440,7 +442,7 @@ class OperationScreen(BaseScreen):
         """
         service = self.session.connection.operations
         self._page = read_page(self.session.connection.journal, self._page)
-        operations = self._page.operations()
+        operations = tuple(job[-1] for job in jobs(self._page.operations()))
         return operations, {
             operation.operation_id: service.running_by(operation)
             for operation in operations
@@ -595,7 +597,8 @@ class OperationScreen(BaseScreen):
             return [*lines, *_output_lines(entry.result)]
         now = self.session.connection.clock.now()
         steps = list(step_lines(entry, now, room.width))
-        done = current_step(counted_steps(entry.plan), entry.done).number - 1 if steps else 0
+        counted = counted_steps(entry.plan)
+        done = counted.index(current_step(counted, entry.done)) if steps else 0
         if entry.running and done > 1 and len(lines) + len(steps) > room.height:  # keep the current step in sight
             folded = SPACE, sign(Mark.REPORTED), (f"    Steps 1 to {done}", TextRole.MUTED)
             steps = [folded, *step_lines(entry, now, room.width, after=done)]

@@ -319,7 +319,7 @@ class ConfirmWindow(Window[Plan | None]):
             yield VerticalGroup(*self._compose_collapsibles(plan), classes="folds")
             with VerticalGroup(classes="foot"):
                 if has_phases(plan):
-                    yield _text_pane(partial(plan_text.final_phase_lines, final_steps), "-bad")
+                    yield _text_pane(partial(plan_text.risk_lines, final_steps), "-bad")
                 elif len(final_steps) > _MAX_PINNED_STEPS:
                     steps = [row.step for row in final_steps]
                     yield _text_pane(partial(plan_text.final_summary_lines, steps), "-bad")
@@ -336,7 +336,8 @@ class ConfirmWindow(Window[Plan | None]):
             rows = numbered_rows(plan)
             merged_rows = merge_alike_rows(rows, self._done)
             yield from plan_text.step_lines(merged_rows, plan_text.number_labels(rows, merged_rows), width, self._done)
-            yield from self._effect_lines(plan, width)
+            yield from plan_text.risk_lines((row for row in rows if plan_text.is_final(row, self._done)), width)
+            yield from plan_text.effect_lines(plan, width)
             yield from plan_text.cost_lines(plan, width)
             yield from plan_text.warning_lines(plan.warnings, width)
 
@@ -374,7 +375,7 @@ class ConfirmWindow(Window[Plan | None]):
 
         def lines(width: int) -> list[Spans]:
             columns = 2 if self.app.size.height < SHORT[-1][0] else 1
-            return [plan_text.heading("What happens"), *plan_text.phase_lines(phases, self._done, columns, width)]
+            return [self._steps_heading(plan, width), *plan_text.phase_lines(phases, self._done, columns, width)]
 
         phases = rows_by_phase(plan)
         yield _text_pane(lines)
@@ -382,28 +383,38 @@ class ConfirmWindow(Window[Plan | None]):
 
     def _every_step(self, plan: Plan) -> Collapsible:
         rows = numbered_rows(plan)
-        steps = _text_pane(partial(plan_text.step_lines, rows, plan_text.number_labels(rows), done=self._done))
-        return _collapsible("Every step", steps)
+
+        def lines(width: int) -> Iterator[Spans]:
+            yield from plan_text.step_lines(rows, plan_text.number_labels(rows), width, self._done, in_full=True)
+            yield from plan_text.deletion_lines(plan, self._offer.cluster, width)
+
+        return _collapsible("Every step", _text_pane(lines))
+
+    def _steps_heading(self, plan: Plan, width: int) -> Spans:
+        if self._done:  # the sizes and the time are those of the whole plan
+            return plan_text.heading("What happens")
+        context = self._offer.context
+        in_lab = context is not None and context.kind is ContextKind.LAB
+        return plan_text.extent_heading("What happens", plan, width, in_lab=in_lab)
 
     def _compose_steps(self, plan: Plan, *, summed_up: bool) -> Iterator[Widget]:
-        """Yield the list of steps. Irreversible steps get two panes, of which CSS shows one.
+        """Yield the list of steps, and below it those that are irreversible.
 
-        The `unless-pinned` pane explains each such step in a sentence, unless `summed_up` says that the foot has a
-        summary of them. The `if-pinned` pane only marks them, because the foot then explains them.
+        That warning is left to the foot if such a step is out of sight, or if `summed_up` says that there are many.
         """
         done = self._done
         rows = numbered_rows(plan)
-        yield _text_pane(lambda _: [plan_text.heading("What happens")])
+        yield _text_pane(lambda width: [self._steps_heading(plan, width)])
         merged_rows = merge_alike_rows(rows, done)
         labels = plan_text.number_labels(rows, merged_rows)
         for is_final, group in groupby(merged_rows, lambda row: plan_text.is_final(row, done)):
             lines = partial(plan_text.step_lines, list(group), labels, done=done)
-            if is_final:
-                yield _text_pane(partial(lines, summed_up=summed_up), "-bad unless-pinned")
-                yield _text_pane(partial(lines, summed_up=True), "-bad if-pinned")
-            else:
-                yield _text_pane(lines)
-        if len(merged_rows) < len(rows):
+            yield _text_pane(lines, "-bad final" if is_final else "")
+        final_rows = [row for row in rows if plan_text.is_final(row, done)]
+        if final_rows and not summed_up:
+            yield _text_pane(partial(plan_text.risk_lines, final_rows), "-bad final unless-pinned")
+        has_details = any(row.step.heading != row.step.says for row in rows)
+        if len(merged_rows) < len(rows) or has_details or any(plan_text.deletion_lines(plan, self._offer.cluster, 0)):
             yield self._every_step(plan)
 
     def _compose_effects(self, plan: Plan) -> Iterator[Widget]:
@@ -411,7 +422,7 @@ class ConfirmWindow(Window[Plan | None]):
 
         The cost and the first warning are `if-short`, because a plan that scrolls shows them in the foot instead.
         """
-        effects = partial(self._effect_lines, plan)
+        effects = partial(plan_text.effect_lines, plan)
         cost = partial(plan_text.cost_lines, plan)
         if any(effects(0)) or any(cost(0)) or plan.warnings:
             pinned = plan_text.pinned_warnings(plan)
@@ -420,11 +431,6 @@ class ConfirmWindow(Window[Plan | None]):
             yield VerticalGroup(
                 _text_pane(effects), _text_pane(cost, "if-short"), first_warning, warnings, classes="effects"
             )
-
-    def _effect_lines(self, plan: Plan, width: int) -> Iterator[Spans]:
-        context = self._offer.context
-        in_lab = context is not None and context.kind is ContextKind.LAB
-        return plan_text.effect_lines(plan, width, self._offer.cluster, in_lab=in_lab)
 
     def _compose_collapsibles(self, plan: Plan) -> Iterator[Widget]:
         """Yield the collapsed sections: passed checks, partial checks, and IAM permissions with the command line.
@@ -633,7 +639,7 @@ class ConfirmWindow(Window[Plan | None]):
             return
         top = frame.scroll_offset.y
         bottom = top + frame.size.height - sum(foot.outer_size.height for foot in frame.query(".foot"))
-        regions = (part.virtual_region for part in frame.query(".unless-pinned"))
+        regions = (part.virtual_region for part in frame.query(".final"))
         if any(region.y < top or region.bottom > bottom for region in regions):
             frame.add_class("-pinned")
 

@@ -1,4 +1,4 @@
-"""The one or two lines above the footer that show running changes on every screen.
+"""The lines above the footer that show running changes and their results on every screen.
 
 Commands without a plan appear too, if their window was closed before they finished. A click opens the list of
 operations.
@@ -7,12 +7,15 @@ operations.
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 
+from rich.cells import cell_len
+
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import elapsed_text, pluralize
 from hsmctl.screens.state.commands.command_list import OPERATION
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.facts.step_counter import counted_steps, current_step
 from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.change_notice import ChangeNotice
 from hsmctl.screens.widgets.column import align_left_and_right, cut_text, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, sign
@@ -25,21 +28,64 @@ _USUAL_TITLE_WIDTH = 28
 
 
 class OperationStrip(Detail):
-    """A line for each running operation or command, or a notice. It exists only while there is one."""
+    """The results, a line for each running operation or command, and a notice. It exists only while there is any."""
 
     _has_operations = False
 
     def show_running(
-        self, runs: Sequence[RunningChange], commands: Sequence[str], now: datetime, notice: Spans
+        self,
+        runs: Sequence[RunningChange],
+        commands: Sequence[str],
+        now: datetime,
+        notice: Spans,
+        results: Sequence[ChangeNotice] = (),
     ) -> None:
-        """Show operations, and the commands whose window was closed; without any, the notice."""
-        self._has_operations = bool(runs or commands)
-        self.draw(lambda room: strip_lines(runs, commands, now, room.width) or wrap_spans(notice, room.width))
+        """Show results, operations, the commands whose window was closed, and the notice."""
+        self._has_operations = bool(runs or commands or results)
+        self.draw(
+            lambda room: [
+                *result_lines(results, room.width),
+                *strip_lines(runs, commands, now, room.width),
+                *(wrap_spans(notice, room.width) if notice else ()),
+            ]
+        )
 
     def on_click(self) -> None:
         """Open the list of operations."""
         if self._has_operations:
             self.post_message(KeyLine.Chosen(OPERATION))
+
+
+def result_lines(results: Sequence[ChangeNotice], width: int) -> list[Spans]:
+    """Return the verdicts, what the last troubled change has left, and the keys. What is cut is in Operations."""
+    if not results:
+        return []
+    explained = next((result for result in reversed(results) if result.lines), results[-1])
+    keys: Spans = ("x", TextRole.KEY), (" details  ", TextRole.MUTED), ("esc", TextRole.KEY), (" close", TextRole.MUTED)
+    if explained.is_resumable:
+        keys = ("x f", TextRole.KEY), (" resume  ", TextRole.MUTED), *keys
+    lines: list[Spans] = []
+    for result in results:
+        lines += wrap_spans((sign(result.mark), (f" {result.verdict}", TextRole.STRONG)), width)
+        if result is explained:
+            paragraphs = [
+                list(wrap_spans((("  ", TextRole.PLAIN), (text, TextRole.PLAIN)), width)) for text in result.lines
+            ]
+            lines += [line for paragraph in paragraphs for line in _first_lines(paragraph, width)]
+    if _length(lines[-1]) + 2 + _length(keys) > width:
+        lines.append(())
+    return [*lines[:-1], align_left_and_right(lines[-1], keys, width)]
+
+
+def _first_lines(paragraph: Sequence[Spans], width: int) -> Sequence[Spans]:
+    if len(paragraph) <= _MOST_LINES:
+        return paragraph
+    *whole, last = paragraph[:_MOST_LINES]
+    return [*whole, ((cut_text("".join(text for text, _ in last) + " …", width), TextRole.PLAIN),)]
+
+
+def _length(line: Spans) -> int:
+    return sum(cell_len(text) for text, _ in line)
 
 
 def strip_lines(runs: Sequence[RunningChange], commands: Sequence[str], now: datetime, width: int) -> list[Spans]:

@@ -6,7 +6,7 @@ finished, and *pinned* text stays visible while the plan scrolls.
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
-from itertools import batched, groupby
+from itertools import batched
 from math import ceil
 from textwrap import wrap
 
@@ -16,13 +16,14 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import elapsed_text, list_names, pluralize
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
 from hsmctl.change.rules.plan_checks import distinct_checks
+from hsmctl.change.rules.plan_extent import HSM_CHANGES, extent_text, risk_sentences
 from hsmctl.change.rules.plan_rows import PlanRow
 from hsmctl.change.rules.shared_inputs import StepHsm, StepUser
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.key.rules.change_steps import ChangeInputs, KeyAction, StepKeyName
 from hsmctl.screens.state.facts.step_counter import numbered_rows
 from hsmctl.screens.state.words.capitals import capital
-from hsmctl.screens.state.words.plan_wording import HSM_CHANGES, PlanWording
+from hsmctl.screens.state.words.plan_wording import PlanWording
 from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.detail import in_columns
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
@@ -67,33 +68,25 @@ def step_lines(
     width: int,
     done: Collection[int] = (),
     *,
-    summed_up: bool = False,
+    in_full: bool = False,
 ) -> Iterator[Spans]:
     """Yield the steps with their usual durations.
 
     Args:
         labels: The result of `number_labels`.
-        summed_up: Whether irreversible steps are explained elsewhere. They then get only a warning symbol instead of a
-            sentence.
+        in_full: Whether to show their conditions and details too.
     """
     for row in rows:
         step = row.step
         label = labels[row.step_numbers[0]]
-        text = capital(step.says)
-        note = ""
-        if step.usual:
-            note = f"about {elapsed_text(step.usual)}"
+        text = capital(step.says if in_full else step.heading)
+        note = elapsed_text(step.usual) if step.usual else ""
         if row.step_numbers[0] in done:
             # A row can be a request followed by the wait for it, so it may be half done.
             note = "✓ done" if row.step_numbers[-1] in done else "requested; the wait is left"
             spans = (label, TextRole.MUTED), (text, TextRole.MUTED)
-        elif is_final(row, done) and summed_up:
-            spans = (f"{label}{Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)
         elif is_final(row, done):
-            text += f". This {finality(step.undo_days, step.undone_by)}."
-            if len(f"{label}{text}  {note}") > width:  # that sentence matters more than the time
-                note = ""
-            spans = (label, TextRole.BAD), (text, TextRole.BAD)
+            spans = (f"{label}{Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)
         else:
             spans = (label, TextRole.HEADING), (text, TextRole.PLAIN)
         if note:
@@ -102,6 +95,20 @@ def step_lines(
             yield from more
         else:
             yield from wrap_spans(spans, width)
+
+
+def extent_heading(text: str, plan: Plan, width: int, *, in_lab: bool = False) -> Spans:
+    """Show the heading of the steps, with the cluster's sizes and the whole time. That time is the usual one on AWS."""
+    extent = extent_text(plan)
+    if in_lab and any(step.usual for step in plan.steps):
+        extent += " on AWS"
+    return align_left_and_right(heading(text), ((extent, TextRole.PLAIN),), width) if extent else heading(text)
+
+
+def risk_lines(rows: Iterable[PlanRow], width: int) -> Iterator[Spans]:
+    """Yield the warnings that name these rows as irreversible."""
+    for sentence in risk_sentences(rows):
+        yield from wrap_spans(((f"{Mark.ATTENTION.glyph} ", TextRole.BAD), (sentence, TextRole.BAD)), width)
 
 
 def phase_lines(
@@ -113,7 +120,7 @@ def phase_lines(
     for title, rows in phases.items():
         name: Spans = (f"{rows[0].number:>2} ", TextRole.HEADING), (title, TextRole.PLAIN)
         usual = sum((row.step.usual for row in rows if row.step.usual), timedelta())
-        note = f"about {elapsed_text(usual)}" if usual else ""
+        note = elapsed_text(usual) if usual else ""
         if all(row.step_numbers[-1] in done for row in rows):
             note = "✓ done"
         elif any(is_final(row, done) for row in rows):
@@ -121,16 +128,6 @@ def phase_lines(
         lines.append(align_left_and_right(name, ((f"{note}  ", TextRole.MUTED),), column_width))
     height = ceil(len(lines) / columns)
     return in_columns(list(batched(lines, height)), column_width)
-
-
-def final_phase_lines(rows: Iterable[PlanRow], width: int) -> Iterable[Spans]:
-    """Return a warning that names the phases of these rows as irreversible."""
-    numbers = list(dict.fromkeys(str(row.number) for row in rows))
-    if not numbers:
-        return ()
-    noun = "Steps" if len(numbers) > 1 else "Step"
-    text = f"{noun} {' and '.join(numbers)} cannot be undone"
-    return wrap_spans(((f"{Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)), width)
 
 
 def limit_lines(limits: Iterable[str], width: int) -> Iterator[Spans]:
@@ -143,7 +140,7 @@ def final_lines(rows: Iterable[PlanRow], width: int) -> Iterator[Spans]:
     """Yield a warning for each irreversible step, for when its row is scrolled out of view."""
     for row in rows:
         step = row.step
-        text = f"Step {row.number} {finality(step.undo_days, step.undone_by)}: {step.says}"
+        text = f"Step {row.number} {finality(step.undo_days, step.undone_by)}: {step.heading}"
         yield from wrap_spans(((f"{Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)), width)
 
 
@@ -172,17 +169,17 @@ def deleted_item_name(step: Step) -> str:
     return ""
 
 
-def effect_lines(plan: Plan, width: int, cluster: Cluster | None = None, *, in_lab: bool = False) -> Iterator[Spans]:
-    """Show what the plan means for the cluster, and how long it takes. The usual times are those of AWS."""
-    if cluster:
-        for name, value in _hsm_effects(plan, cluster):
-            yield from _fact_lines(name, value, width)
+def effect_lines(plan: Plan, width: int) -> Iterator[Spans]:
+    """Show how the plan can be undone, if that is not evident."""
     if plan.steps and all(map(_disables_key, plan.steps)):
         yield from _fact_lines("Undo", "Enable (:enable) gives the uses back", width)
-    durations = [step.usual for step in plan.steps if step.usual]
-    if len(durations) > 1:
-        where = " on AWS, less in the lab" if in_lab else ""
-        yield from _fact_lines("Time", f"about {elapsed_text(sum(durations, timedelta()))}{where}", width)
+
+
+def deletion_lines(plan: Plan, cluster: Cluster | None, width: int) -> Iterator[Spans]:
+    """Show the details of a plan that deletes HSMs."""
+    if cluster and plan.noun in ("cluster", "hsm"):
+        for name, value in _deletion_effects(plan, cluster):
+            yield from _fact_lines(name, value, width)
 
 
 def _disables_key(step: Step) -> bool:
@@ -216,23 +213,17 @@ def first_warning_lines(plan: Plan, width: int) -> Iterator[Spans]:
     return warning_lines(pinned, width)
 
 
-def _hsm_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
-    """Yield facts about a plan that adds or deletes HSMs, such as their number over time: 2 → 3 → 2."""
-    counts = [len(cluster.hsms)]
-    # `HSM_CHANGES` gives +1 or -1 for a step. Consecutive additions, or deletions, make one jump.
-    for change, run in groupby(HSM_CHANGES[step.action] for step in plan.steps if step.action in HSM_CHANGES):
-        counts.append(counts[-1] + change * len(list(run)))
+def _deletion_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
+    """Yield facts about a plan that deletes HSMs."""
     deleted_ids = {StepHsm.of(step.inputs).hsm for step in plan.steps if step.action == ClusterAction.DELETE_HSM}
-    if len(counts) > 1 and plan.noun in ("cluster", "hsm"):
-        yield "HSMs", " → ".join(map(str, counts))
-        addresses = ", ".join(hsm.address for hsm in cluster.hsms if hsm.hsm_id in deleted_ids and hsm.address)
-        reused = any(StepHsm.of(step.inputs).address for step in plan.steps if step.action == ClusterAction.CREATE_HSM)
-        if addresses:
-            fate = "used again" if reused else "released"
-            yield "IP address", f"{addresses} will be {fate}"
-        adds_first = counts[1] > counts[0]
-        if deleted_ids and adds_first:
-            yield "On failure", "the old HSM is kept until the new one is ready"
+    addresses = ", ".join(hsm.address for hsm in cluster.hsms if hsm.hsm_id in deleted_ids and hsm.address)
+    reused = any(StepHsm.of(step.inputs).address for step in plan.steps if step.action == ClusterAction.CREATE_HSM)
+    if addresses:
+        fate = "used again" if reused else "released"
+        yield "IP address", f"{addresses} will be {fate}"
+    changes = [step.action for step in plan.steps if step.action in HSM_CHANGES]
+    if deleted_ids and changes[0] == ClusterAction.CREATE_HSM:
+        yield "On failure", "the old HSM is kept until the new one is ready"
 
 
 def compared_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
@@ -294,9 +285,10 @@ def plan_lines(plan: Plan, wording: PlanWording, width: int) -> Iterator[Spans]:
         wording: Rewords the plan's texts for the terminal UI, for example with the cluster's name in place of its id.
     """
     plan = wording.plan(plan)
-    yield heading("Steps")
+    yield extent_heading("Steps", plan, width)
     rows = numbered_rows(plan)
-    yield from step_lines(rows, number_labels(rows), width)
+    yield from step_lines(rows, number_labels(rows), width, in_full=True)
+    yield from risk_lines(rows, width)
     yield ()
     yield from effect_lines(plan, width)
     yield from cost_lines(plan, width)

@@ -6,17 +6,13 @@ from threading import Event
 import pytest
 from support.screens.stage import staged
 from support.token.token_fake import FakeObjects
-from support.world import CLUSTER, HSMS, NOW, World, aes
+from support.world import CLUSTER, HSMS, World, aes
 
-from hsmctl.base.errors import Conflict
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
-from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.integration.rules.deletion_warnings import APPLIED
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.picture import draw_screen
-from hsmctl.screens.state.facts.running_change import RunningChange
-from hsmctl.screens.widgets.plan_result import result_lines
 from hsmctl.screens.widgets.result_window import ResultWindow
 
 pytestmark = pytest.mark.extended
@@ -103,15 +99,6 @@ async def test_escape_leaves_a_change_running(tmp_path, monkeypatch):
         await stage.sees("Done: ", "x shows the result")
         assert not isinstance(stage.app.screen, ResultWindow)
         assert not world.tokens.held[HSMS[0]]
-
-
-def test_a_change_that_failed_says_why_and_how_far_it_got():
-    steps = (Step(action="a", says="delete a"), Step(action="a", says="delete b"))
-    plan = Plan(title="delete 2 keys", region="", account="", made_at=NOW, cluster_id=None, steps=steps)
-    run = RunningChange(plan=plan, began=NOW, operation_id="1", done=1, error=Conflict("refused", "it is in use", ""))
-    why, progress = (line[-1][0].strip() for line in result_lines(replace(run, ended=NOW)))
-    assert why == "Refused: it is in use"
-    assert progress.startswith("Failed at step 2 of 2")
 
 
 @pytest.mark.usefixtures("form_commands")

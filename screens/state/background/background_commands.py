@@ -57,6 +57,11 @@ class BackgroundCommands:
         self._app.run_worker(self._notify_result(title, answer), group="operation", description="")
         self._changed()
 
+    def keep(self, title: str, answer: FormAnswer) -> None:
+        """Keep the output of a command that has just ended."""
+        now = datetime.now(UTC)
+        self.results.append(BackgroundResult(title, now, now, answer.lines, answer.code))
+
     async def _notify_result(self, title: str, future: Future[FormAnswer]) -> None:
         app = self._app
         began = datetime.now(UTC)

@@ -10,9 +10,8 @@ from datetime import datetime, timedelta
 from threading import Event as ThreadEvent
 
 from hsmctl.base.command import Command, commands_in
-from hsmctl.base.errors import HsmctlError, Interrupted, Partial
+from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.change.rules.event import (
-    ENDED_EARLY,
     Event,
     OperationFinished,
     OperationStarted,
@@ -20,8 +19,8 @@ from hsmctl.change.rules.event import (
     StepProgress,
     StepStarted,
 )
-from hsmctl.change.rules.operation import Operation, StepState
-from hsmctl.change.rules.outcome import ChangeState, outcome_text
+from hsmctl.change.rules.operation import Operation, OperationState, StepState
+from hsmctl.change.rules.outcome import ChangeState, JobResult, job_result, outcome_text
 from hsmctl.change.rules.plan import Plan
 from hsmctl.screens.state.facts.step_counter import CountedStep, position_text
 
@@ -57,6 +56,9 @@ class RunningChange:
     """The `quorum sign` command that approvers must run, while the current step waits for them."""
     ended: datetime | None = None
     error: HsmctlError | None = None
+    recorded: JobResult | None = None
+    """Its result according to the journal; None while it runs, or if the journal has none."""
+    is_resumable: bool = False
     risk: str = ""
     """A sentence about a danger that the operation has left behind; it is shown before the result."""
     billed: tuple[str, ...] = ()
@@ -67,11 +69,10 @@ class RunningChange:
     @property
     def title(self) -> str:
         """Return the plan's title, with the cluster's name in the place of its id."""
-        if ENDED_EARLY in self.results:
-            return self.results[ENDED_EARLY]
+        title = self.recorded.title if self.recorded else self.plan.job_title
         if self.plan.cluster_id and self.cluster_name:
-            return self.plan.title.replace(self.plan.cluster_id, self.cluster_name)
-        return self.plan.title
+            return title.replace(self.plan.cluster_id, self.cluster_name)
+        return title
 
     @property
     def identity(self) -> str:
@@ -89,24 +90,19 @@ class RunningChange:
         return self.stop_request.is_set() and isinstance(self.error, Interrupted)
 
     @property
-    def is_partly_done(self) -> bool:
-        """Whether every step has run without achieving all that was asked, as when a repair keeps its HSM."""
-        return isinstance(self.error, Partial) and self.done == len(self.plan.steps)
-
-    @property
     def change_state(self) -> ChangeState:
-        """Whether it is running, stopped, failed or done."""
+        """Whether it is running, or how it has ended."""
         if self.running:
             return ChangeState.RUNNING
         if self.was_stopped:
             return ChangeState.STOPPED
+        if self.recorded:
+            return self.recorded.state
         return ChangeState.FAILED if self.error else ChangeState.DONE
 
     @property
     def outcome(self) -> str:
         """Its state and title."""
-        if self.is_partly_done:
-            return "Partly done: " + outcome_text(ChangeState.DONE, self.title).partition(": ")[2]
         return outcome_text(self.change_state, self.title)
 
     @property
@@ -171,7 +167,7 @@ def with_event(run: RunningChange, event: Event, now: datetime) -> RunningChange
                 run = replace(run, done=0, took={})
             return replace(run, operation_id=operation_id, plan=plan, step_began=now)
         case StepStarted(_, step):
-            return _with_message(replace(run, step_began=now, has_step_started=True, awaited=""), step.says, now)
+            return _with_message(replace(run, step_began=now, has_step_started=True, awaited=""), step.heading, now)
         case StepProgress(_, text, _, _):
             for command in commands_in(text):
                 if command.verb == "quorum sign":
@@ -188,6 +184,12 @@ def with_event(run: RunningChange, event: Event, now: datetime) -> RunningChange
 def with_error(run: RunningChange, error: HsmctlError, now: datetime) -> RunningChange:
     """Record that the change was refused or interrupted."""
     return replace(_with_message(run, str(error), now), error=error, ended=now)
+
+
+def with_record(run: RunningChange, operation: Operation, risk: str) -> RunningChange:
+    """Add what the journal says of a change that has ended."""
+    result = job_result(operation, has_failed=run.error is not None and not run.was_stopped)
+    return replace(run, recorded=result, is_resumable=operation.state is OperationState.OPEN, risk=risk)
 
 
 def _with_message(run: RunningChange, text: str, now: datetime) -> RunningChange:

@@ -32,7 +32,7 @@ def counted_steps(plan: Plan) -> list[CountedStep]:
     """Return the one list of steps that every screen shows for a change."""
     if plan.noun == _BRING_UP:
         return [_counted_step(title, rows) for title, rows in rows_by_phase(plan).items()]
-    return [_counted_step(row.step.says, (row,)) for row in plan_rows(plan.steps)]
+    return [_counted_step(row.step.heading, (row,)) for row in numbered_rows(plan)]
 
 
 def _counted_step(title: str, rows: Sequence[PlanRow]) -> CountedStep:
@@ -49,7 +49,7 @@ def current_step(steps: Sequence[CountedStep], done: int) -> CountedStep:
 def position_text(plan: Plan, done: int) -> str:
     """Return a text such as `step 3 of 7`, after `done` steps of the journal."""
     steps = counted_steps(plan)
-    return f"step {current_step(steps, done).number} of {len(steps)}"
+    return f"step {current_step(steps, done).number} of {steps[-1].number}"
 
 
 def has_phases(plan: Plan) -> bool:
@@ -61,7 +61,7 @@ def numbered_rows(plan: Plan) -> list[PlanRow]:
     """Return the rows of a plan, each with the number of its counted step."""
     if plan.noun == _BRING_UP:
         return [row for rows in rows_by_phase(plan).values() for row in rows]
-    return plan_rows(plan.steps)
+    return [replace(row, number=plan.earlier_row_count + row.number) for row in plan_rows(plan.steps)]
 
 
 def rows_by_phase(plan: Plan) -> dict[str, list[PlanRow]]:

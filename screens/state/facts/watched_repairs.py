@@ -43,7 +43,7 @@ def with_running_plan(problem: Problem, changes: Sequence[RunningChange]) -> Pro
             steps = counted_steps(run.plan)
             current = current_step(steps, run.done)
             rows = tuple(RepairRow(capital(step.title), step.number < current.number) for step in steps)
-            return _with_running_rows(problem, replace(repair, rows=rows, current=current.number - 1))
+            return _with_running_rows(problem, replace(repair, rows=rows, current=steps.index(current)))
     if not (repair.title and any(step.action in _HSM_CHANGES for run in changes for step in run.plan.steps)):
         return problem
     if repair.due.action is StepAction.HOLD:

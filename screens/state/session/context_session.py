@@ -749,7 +749,7 @@ class ContextSession:
         """
         from hsmctl.change.rules.event import StepDone
         from hsmctl.change.saving import has_saved
-        from hsmctl.screens.state.facts.running_change import RunningChange, with_error, with_event
+        from hsmctl.screens.state.facts.running_change import RunningChange, with_error, with_event, with_record
         from hsmctl.screens.state.session.stop_effects import read_stop_effects
 
         clock = self.connection.clock
@@ -770,12 +770,11 @@ class ContextSession:
             if run.was_stopped:  # it can have bought something while the operator was asked
                 effects = await call(partial(read_stop_effects, self.connection, run))
                 run = replace(run, billed=effects.billed)
-            self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
-        # A destructive operation can leave a danger behind; `risk` is the warning that is shown before its result.
-        if run.operation_id and plan.destructive:
+        if run.operation_id:
             with suppress(HsmctlError):  # the journal may be what has failed
                 operation = await call(partial(self.connection.operations.find, run.operation_id))
-                run = replace(run, risk=playbook.risk(operation))
+                run = with_record(run, operation, playbook.risk(operation) if plan.destructive else "")
+        self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         return run
 
     def _complete_hint(self, error: HsmctlError, cluster_id: str | None) -> None:

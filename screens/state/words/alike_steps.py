@@ -27,7 +27,7 @@ def merge_alike_rows(rows: Sequence[PlanRow], done: Collection[int] = ()) -> lis
         says = _describe([row.step for row in run]) if len(run) > _MOST_APART else ""
         if says:
             usual = sum((row.step.usual for row in run if row.step.usual), timedelta())
-            step = replace(run[0].step, says=says, usual=usual or None)
+            step = replace(run[0].step, says=says, short="", usual=usual or None)
             numbers = sorted(number for row in run for number in row.step_numbers)
             run = [PlanRow(run[0].number, step, tuple(numbers))]
         merged_rows += run
@@ -46,7 +46,7 @@ def _describe(steps: Sequence[Step]) -> str:
         return f"delete {len(steps)} HSMs: {join_first_names(hsm_ids, _MOST_APART)}"
     if first_step.group or first_step.effect is Effect.DESTROY:
         return ""
-    return _join_sentences([step.says for step in steps])
+    return _join_sentences([step.heading for step in steps])
 
 
 def _join_sentences(sentences: Sequence[str]) -> str:

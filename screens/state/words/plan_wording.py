@@ -17,12 +17,10 @@ from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.alike_warnings import fold_alike_warnings
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.change.rules.plan_checks import fold_checks
+from hsmctl.change.rules.plan_extent import HSM_CHANGES
 from hsmctl.change.rules.plan_summary import summarize_plan
-from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.screens.state.words.window_wording import WindowWording
 
-HSM_CHANGES = {str(ClusterAction.CREATE_HSM): 1, str(ClusterAction.DELETE_HSM): -1}
-"""By the action of a step: how it changes the number of HSMs."""
 CLIENTS_BOX = "Update the client hosts"
 """The label of the check box that makes the plan update the client hosts too."""
 _WAIVER_PHRASES = {
@@ -109,7 +107,7 @@ class PlanWording:
 
     def plan(self, plan: Plan) -> Plan:
         """Return the plan with its title, steps, warnings and cost reworded."""
-        steps = tuple(replace(step, says=self.text(step.says)) for step in plan.steps)
+        steps = tuple(replace(step, says=self.text(step.says), short=self.text(step.short)) for step in plan.steps)
         warnings = tuple(map(self.text, fold_alike_warnings(plan.warnings)))
         cost = _cost_text(plan, self.context)
         # Drop the advice to set a price if this window cannot save that setting.

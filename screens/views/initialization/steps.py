@@ -284,7 +284,7 @@ def _plan_lines(stage: Stage, progress: ClusterProgress, width: int) -> Iterator
             mark = sign(Mark.PENDING)
         else:
             mark = TO_DO
-        yield from note_lines(mark, f"{capital(step.says)}{duration_note}{irreversible}", width)
+        yield from note_lines(mark, f"{capital(step.heading)}{duration_note}{irreversible}", width)
 
 
 def _fact_lines(facts: Mapping[str, str], width: int) -> Iterator[Spans]:

@@ -1,0 +1,117 @@
+"""However a change ends, the command, the UI, Events and `timeline` give it the same verdict."""
+
+import re
+from datetime import timedelta
+
+import pytest
+from support.model.cloud import Reading
+from support.model.faulty_hsm import is_dead, lacks_key, with_fault
+from support.model.judge import Change
+from support.screens.stage import NEVER, staged
+
+from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.screens.state.content.events import event_title, read_events, with_cluster_name
+
+pytestmark = pytest.mark.extended
+
+VERDICT = re.compile(r"(?:Done|Partly done|Failed|Stopped|Abandoned): Replace \S+ of orders")
+DAY = timedelta(days=1)
+
+
+def goes_well(scene):
+    scene.cloud.before_deletion = lambda *_: None
+
+
+def aws_refuses(scene):
+    scene.cloud.readings.add(Reading.REFUSED_CHANGES)
+
+
+def new_hsm_is_refused(scene):
+    scene.cloud.refusing_zones.update(scene.cloud.held[scene.cluster.cluster_id].subnets)
+
+
+def deletion_raises(error):
+    def prepare(scene):
+        def interrupt(kind, fields):
+            if kind == "step-done" and fields["number"] == 1:
+                scene.cloud.before_deletion = fail
+
+        def fail(*_):
+            raise error
+
+        scene.cloud.after_record = interrupt
+
+    return prepare
+
+
+ENDINGS = {
+    "done": (lacks_key, goes_well, "Done", ExitCode.OK),
+    "two operations": (is_dead, goes_well, "Partly done", ExitCode.PARTIAL),
+    "refused": (is_dead, aws_refuses, "Failed", ExitCode.CONFLICT),
+    "closed by its error": (is_dead, new_hsm_is_refused, "Failed", ExitCode.CONFLICT),
+    "left open": (lacks_key, deletion_raises(Unreachable("AWS", "no answer")), "Failed", ExitCode.UNKNOWN),
+    "stopped": (lacks_key, deletion_raises(KeyboardInterrupt()), "Stopped", ExitCode.INTERRUPTED),
+}
+
+
+def repair(scene):
+    scene.run("sync check orders")
+    return scene.run(f"{scene.repair_line} --confirm 4d5e6f")
+
+
+def verdicts_of_events(scene):
+    connection = scene.machine.hsmctl(scene.machine.context, folder=scene.machine.folder)
+    now = connection.clock.now()
+    timeline = read_events(connection, scene.cluster.cluster_id, now - DAY, now + DAY, 10)
+    return [event_title(event) for event in with_cluster_name(timeline, "orders").happenings if event.change]
+
+
+@pytest.mark.parametrize(("fault", "prepare", "word", "code"), ENDINGS.values(), ids=ENDINGS)
+def test_the_command_the_timeline_and_events_agree(fault, prepare, word, code):
+    with with_fault(fault, "plain") as scene:
+        prepare(scene)
+        ran = repair(scene)
+        verdict = f"{word} Replace {scene.faulty} of orders".replace(" Replace", ": Replace")
+        assert (ran.code, VERDICT.findall(ran.out + ran.err)) == (code, [verdict]), ran.err
+        scene.cloud.timeline.sleep(1)
+        assert VERDICT.findall(scene.run("timeline orders").out) == [verdict]
+        assert verdicts_of_events(scene) == [verdict]
+
+
+@pytest.mark.parametrize(("fault", "prepare", "word", "_"), ENDINGS.values(), ids=ENDINGS)
+async def test_the_ui_keeps_the_verdict_of_events_until_it_is_dismissed(fault, prepare, word, _):
+    with with_fault(fault, "plain") as scene:
+        prepare(scene)
+        scene.run("sync check orders")
+        machine = scene.machine
+        scene.judge.change = Change(machine, scene.repair_line, scene.cloud.timeline.now)
+        verdict = f"{word}: Replace {scene.faulty} of orders"
+        async with staged(
+            machine.hsmctl(machine.context, folder=machine.folder), start_on="overview", every=NEVER
+        ) as stage:
+            await stage.enter("arm")
+            await stage.pilot.press("f")
+            await stage.sees("to confirm")
+            await stage.misses("pgdn")  # the plan fits the window
+            await stage.pilot.press(*scene.cluster.cluster_id[-6:], "ctrl+j")
+            await stage.until(lambda: stage.app.results, "the result")
+            await stage.settle()
+            await stage.press("2")
+            await stage.sees(verdict.replace("Stopped", "Failed")[-30:], "x details")
+            shown = stage.text[stage.text.index(verdict[-30:]) :]
+            assert not re.search(r"hsmctl [a-z]+ .*--|--[a-z]", shown)
+            assert not stage.messages
+            (result,) = stage.app.results
+            await stage.press("escape")
+            await stage.misses("x details")
+            assert stage.noun == "cluster"
+        assert [result.verdict] == verdicts_of_events(scene) == [verdict]
+
+
+def test_two_operations_count_their_steps_as_one():
+    with with_fault(is_dead, "plain") as scene:
+        log = repair(scene).err
+    assert re.findall(r"step (\d of \d): (\w+)", log) == [("1 of 3", "create"), ("3 of 3", "check")]
+    assert log.count("\noperation ") == 1
+    (error_line,) = (line for line in log.splitlines() if line.startswith("hsmctl: "))
+    assert error_line.count(scene.faulty) == 1
