@@ -3,8 +3,8 @@
 The terminal UI asks for all its secrets in advance: it shows `PlanSecrets.questions`, passes the answers to `accept`,
 and then runs the operation with `playbook`.
 
-This module calls `StepSecret.read` twice with a stand-in for `connection.ask`. The first stand-in raises an exception,
-which reveals the prompt. The second returns the operator's answer, which the connection then caches for the step.
+`StepSecret.read` is called twice: once to find its prompt, and once with the operator's answer, which the connection
+then caches for the step.
 """
 
 from collections.abc import Iterator, Mapping
@@ -12,9 +12,9 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from hsmctl.app.plans import playbook_of
+from hsmctl.app.step_prompts import answering, prompt_of, token_logins
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.secret import Prompt, PromptKind, Secret
-from hsmctl.base.time_limit import seconds_left
+from hsmctl.base.secret import Prompt, Secret
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.step_secret import StepSecret
@@ -39,20 +39,11 @@ class RefusedAnswer:
     error: HsmctlError
 
 
-class _Unanswered(Exception):
-    """Raised instead of prompting, to find out which prompt a secret needs."""
-
-    def __init__(self, prompt: Prompt) -> None:
-        super().__init__()
-        self.prompt = prompt
-
-
 class PlanSecrets:
     """The secrets of one operation. They are cached separately, so no other change uses or clears them."""
 
     def __init__(self, connection: Connection, operation: Operation) -> None:
         """Copy the connection, with the secrets that were typed while the plan was made."""
-        self._ask = connection.ask
         self._connection = connection.for_change()
         self._connection.use(PlannedTokens).use_planned_host(operation.plan)
         self._operation = operation
@@ -83,13 +74,11 @@ class PlanSecrets:
     def _read_answers(self, answers: Mapping[SecretQuestion, Secret]) -> RefusedAnswer | None:
         """Read each secret with its answer in place of the prompt, which caches it; return the first refusal."""
         for question, answer in answers.items():
-            self._connection.ask = partial(self._answer, answer)
             try:
-                self._secrets[question].read()
+                with answering(self._connection, partial(_same_answer, answer)):
+                    self._secrets[question].read()
             except HsmctlError as error:
                 return RefusedAnswer(question=question, error=error)
-            finally:
-                self._connection.ask = self._ask
         return None
 
     def _test_answers(self, answers: Mapping[SecretQuestion, Secret]) -> RefusedAnswer | None:
@@ -103,30 +92,16 @@ class PlanSecrets:
 
     def _prompt_of(self, secret: StepSecret) -> Prompt | None:
         """Return the prompt that reading a secret would show; None if it shows none or fails before."""
-        self._connection.ask = partial(self._answer, None)
         try:
-            secret.read()
-        except _Unanswered as unanswered:
-            return unanswered.prompt
-        except HsmctlError:  # an earlier step may create what is missing; else its own step reports this
+            return prompt_of(self._connection, secret)
+        except HsmctlError:  # its own step reports this
             return None
-        finally:
-            self._connection.ask = self._ask
-        return None
-
-    def _answer(self, answer: Secret | None, prompt: Prompt) -> Secret:
-        """Stand in for the prompt function: return `answer`, or raise `_Unanswered` if it is None."""
-        if prompt.kind is PromptKind.MFA_CODE:  # it belongs to the AWS session, and expires in 30 seconds
-            return self._ask(prompt)
-        if answer is None:
-            raise _Unanswered(prompt)
-        return answer
 
     def _needed_secrets(self) -> Iterator[StepSecret]:
         """Yield the secrets of the unfinished steps, and for a resumed operation the logins to its tokens.
 
         Steps that an earlier version of hsmctl stored are upgraded first. A step that was interrupted, and may have
-        taken effect (`changed`), gets no test login. Only an operation that was started before has an id.
+        taken effect (`changed`), gets no test login.
         """
         operation = self.playbook.upgrade_steps(self._operation)
         for record in operation.left:
@@ -135,17 +110,9 @@ class PlanSecrets:
                     yield replace(secret, test=lambda: None)
                 else:
                     yield secret
-        is_resumed = bool(operation.operation_id)
-        if is_resumed:  # a new plan has logged in to its tokens already
-            token_names = {name for uses in self.playbook.uses(operation) for name in uses.tokens if name}
-            yield from map(self._token_login, sorted(token_names))
+        yield from token_logins(self._connection, operation, self.playbook)
 
-    def _token_login(self, name: str) -> StepSecret:
-        """Return the password of the token with this name as a secret that a login tests."""
-        connection = self._connection
-        replica = partial(connection.replicas.planned, name, self._operation.plan.cluster_id)
-        # The test opens the token, which logs in, and does no work on it.
-        return StepSecret(
-            read=lambda: connection.logins.get(replica()),
-            test=lambda: connection.token_opener.read([replica()], seconds_left(), lambda _, __: None),
-        )
+
+def _same_answer(answer: Secret, _: Prompt) -> Secret:
+    """Answer a prompt, and also its repetition."""
+    return answer

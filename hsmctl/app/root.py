@@ -19,6 +19,7 @@ from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, NotFound, UsageError
+from hsmctl.cli.error_report import report_error
 from hsmctl.cli.first_steps import lacks_setting, with_first_steps
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
@@ -227,7 +228,7 @@ def run(
     except HsmctlError as error:
         is_first_contact = lacks_setting(error) and session.lacks_configuration
         shown = with_first_steps(error) if is_first_contact else error
-        return out.error(shown, error.exit_code, lab=session.names_lab)
+        return report_error(out, shown, error.also, error.exit_code, lab=session.names_lab)
     except BrokenPipeError:
         raise
     except Exception as bug:  # noqa: BLE001 - any other exception is an error of this machine or a bug

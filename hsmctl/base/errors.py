@@ -52,6 +52,8 @@ class HsmctlError(Exception):
     exit_code = ExitCode.UNKNOWN
     reason: str | None = None
     """A stable word by which scripts tell errors with one exit code apart."""
+    also: tuple[HsmctlError, ...] = ()
+    """What else the job lacks; see `lacking.py`."""
     is_answer_lost = False
     """Whether a session to a host failed while a request was on its way."""
     is_outage = False

@@ -9,22 +9,22 @@ terminal or as `--confirm XXXXXX`; there is no `--yes`.
 
 import functools
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 import click
 
 from hsmctl.app import plans
 from hsmctl.base.asking import Asking, asking
-from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
-from hsmctl.base.shell_lines import shell_line
+from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.text_format import clip_long_words
 from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.change.rules.event import Event, OperationFinished
 from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.interlock import BREAK_WAIVER, DISCONNECTED_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import Operation, new_operation
-from hsmctl.change.rules.plan import Plan, confirmation_reason, confirms
+from hsmctl.change.rules.plan import Plan, confirmation_reason
 from hsmctl.change.rules.plan_summary import summarize_plan
 from hsmctl.cli.change_progress import run_with_progress
 from hsmctl.cli.change_view import (
@@ -37,12 +37,16 @@ from hsmctl.cli.change_view import (
     plan_view,
     short_plan_lines,
 )
+from hsmctl.cli.confirmation import Confirmation
 from hsmctl.cli.dry_run import with_opened_keys
+from hsmctl.cli.needs import meet_needs
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import Rare
-from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import LONG
+
+if TYPE_CHECKING:
+    from hsmctl.change.playbook import Playbook
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -165,9 +169,7 @@ def run_change(
 
     Raises Denied if the context does not allow changes, or the credentials belong to another account.
 
-    Raises Conflict if a precondition of the plan is not met.
-
-    Raises UsageError if the plan was not confirmed.
+    Raises the error of `meet_needs` if a check fails, or the confirmation or a secret is lacking.
 
     Args:
         make: Returns the plan, or what --if-missing has found.
@@ -200,30 +202,32 @@ def run_change(
         return session.show(plan_view(plan, session.out.runnable), plan_document(plan), region=plan.region, code=code)
     displayed_plan = plan if session.out.format is Format.WIDE else summarize_plan(plan)
     _say_plan(session, displayed_plan)
-    from hsmctl.change.operations import check_preconditions
-    from hsmctl.change.safety import one_way_steps
-
-    check_preconditions(displayed_plan)
-    why = ""
-    if plan.destructive:
-        why = confirmation_reason(plan.steps)
-    elif plan.confirmed_by:
-        why = "it changes the cluster"
-    elif one_way_steps(plan.steps, playbook) and can_ask(options):
-        why = "it cannot be undone"
-    elif can_ask(options):
-        why = plan.doubt
-    if why:
-        confirm(clip_long_words(plan.title), plan.confirmation, options.confirm, why, plan.confirming_ids)
-    was_asked = why and options.confirm is None
+    confirmation = _confirmation(plan, playbook, options)
+    has_paused = meet_needs(session, new_operation("", plan), playbook, displayed_plan.unmet, confirmation)
     # A new playbook, because key counts must be newer than it.
     playbook = plans.playbook_of(connection, plan.noun)
-    events = connection.operations.apply(plan, playbook, unattended_since=None if was_asked else began)
+    events = connection.operations.apply(plan, playbook, unattended_since=None if has_paused else began)
     if finish is not None:
         return finish(plan, events)
     finished = run_with_progress(session, events)
     warnings = settle_settings(session, plan, save=False)
     return session.show(CHANGE, change_result(session, finished, plan), region=plan.region, warnings=warnings)
+
+
+def _confirmation(plan: Plan, playbook: Playbook, options: ChangeOptions) -> Confirmation | None:
+    """Return the confirmation that a plan needs, if any."""
+    from hsmctl.change.safety import one_way_steps
+
+    why = ""
+    if plan.destructive:
+        why = confirmation_reason(plan.steps)
+    elif plan.confirmed_by:
+        why = "it changes the cluster"
+    elif can_ask(options):
+        why = "it cannot be undone" if one_way_steps(plan.steps, playbook) else plan.doubt
+    if not why:
+        return None
+    return Confirmation(clip_long_words(plan.title), plan.confirmation, options.confirm, why, plan.confirming_ids)
 
 
 def _show_fulfilled(session: Session, options: ChangeOptions, fulfilled: Fulfilled) -> int:
@@ -318,31 +322,6 @@ def begin_change(session: Session, options: ChangeOptions, *, reads_ahead: bool 
         session.account()  # from here on, AWS's answers are cached
         plans.read_ahead(connection)
     session.check_account()
-
-
-def confirm(
-    what: str, expected: str, typed: str | None, why: str = "it cannot be undone", ids: Sequence[str] = ()
-) -> None:
-    """Ask the operator to type `expected`, unless --confirm has given a text.
-
-    Raises UsageError if there is no terminal, and --confirm was not given.
-
-    Raises Denied if the text does not match.
-
-    Args:
-        typed: The value of --confirm; None if it was not given.
-        ids: Ids whose last characters are accepted too.
-    """
-    if typed is None and not sys.stdin.isatty():
-        fix = shell_line(t"add --confirm {expected}")
-        raise UsageError(what, f"{why}, and there is no terminal to confirm on", fix)
-    if typed is None:
-        with LINE.hidden():
-            sys.stderr.write(f"{what}: {why}. Type {expected} to confirm: ")
-            sys.stderr.flush()
-            typed = sys.stdin.readline().strip()
-    if not confirms(typed, expected, ids):
-        raise Denied(what, "not confirmed: the typed text does not match", f"type {expected}")
 
 
 OPTIONS: Mapping[str, tuple[SafetyCheck, ...]] = {

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from hsmctl.app.step_prompts import prompt_of
 from hsmctl.base.errors import Unreachable
-from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.change.rules.step_secret import StepSecret
@@ -17,10 +17,6 @@ from hsmctl.cli.session import Session
 
 if TYPE_CHECKING:
     from hsmctl.change.playbook import Playbook
-
-
-class _NeedsPassphrase(Exception):
-    """Raised instead of prompting."""
 
 
 def with_opened_keys(session: Session, plan: Plan, operation: Operation, playbook: Playbook) -> Plan:
@@ -48,21 +44,8 @@ def _open(session: Session, secret: StepSecret) -> str:
     """Open a key without a prompt. Return why that was impossible; empty if it has worked."""
     if secret.is_on_token:
         return "a dry run does not log in to its token"
-    connection = session.connection
-    ask = connection.ask
-
-    def ask_no_passphrase(prompt: Prompt) -> Secret:
-        if prompt.kind is PromptKind.PASSPHRASE and not session.typed.get("passphrase_file"):
-            raise _NeedsPassphrase
-        return ask(prompt)
-
-    connection.ask = ask_no_passphrase
     try:
-        secret.read()
-    except _NeedsPassphrase:
-        return "" if secret.is_new else "it is encrypted, and a dry run asks for no passphrase"
+        prompt = prompt_of(session.connection, secret, session.given_secret)
     except Unreachable as error:
         return str(error)
-    finally:
-        connection.ask = ask
-    return ""
+    return "" if prompt is None or secret.is_new else "it is encrypted, and a dry run asks for no passphrase"

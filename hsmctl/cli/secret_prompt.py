@@ -27,6 +27,13 @@ AT_TERMINAL = "run the command in a terminal"
 _ECHO_CHECK_SECONDS = 0.02
 
 
+class NoTerminal(UsageError):
+    """A secret must be typed, and there is no terminal."""
+
+    def __init__(self, prompt: str, hint: str) -> None:
+        super().__init__(prompt, "cannot prompt without a terminal", hint)
+
+
 def ask(prompt: str, hint: str = AT_TERMINAL) -> Secret:
     """Ask for a secret at the terminal; `hint` says what to do without one.
 
@@ -36,7 +43,7 @@ def ask(prompt: str, hint: str = AT_TERMINAL) -> Secret:
         UsageError: there is no terminal, or nothing usable was typed, or Ctrl-C was pressed.
     """
     if not sys.stdin.isatty():
-        raise UsageError(prompt, "cannot prompt without a terminal", hint)
+        raise NoTerminal(prompt, hint)
     typed = _read_without_echo(prompt)
     if not typed:
         raise NothingTyped(prompt, "nothing was typed", "try again")

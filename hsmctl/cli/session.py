@@ -20,7 +20,7 @@ from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set
 from hsmctl.base.settings.loader import LAB, config_path, folders, load, selected_context
 from hsmctl.cli.logs import configure
 from hsmctl.cli.output import Format, Output
-from hsmctl.cli.secret_prompt import AT_TERMINAL, ask, ask_mfa_code
+from hsmctl.cli.secret_prompt import AT_TERMINAL, NoTerminal, ask, ask_mfa_code
 from hsmctl.cli.suggestions import shell_context_of
 from hsmctl.cli.view import AnswerOrigin, View
 from hsmctl.connection import Connection
@@ -146,11 +146,10 @@ class Session:
     def shell_context(self) -> ShellContext:
         """Return what a suggested command needs to work in the context of this run.
 
-        It may call a cluster by its name only if a person reads the output now, as a table on a terminal
-        (`is_read_at_once`). Any other output gets ids.
+        It may call a cluster by its name only in the default format. Any other output gets ids.
         """
         context = self.connection.context if self._is_connected else Context()
-        names = self.cluster_names() if self.out.is_read_at_once else ClusterNames()
+        names = self.cluster_names() if self.out.is_for_people else ClusterNames()
         return replace(shell_context_of(context, self.shell_flags), typed=self.typed_command, cluster_names=names)
 
     @property
@@ -352,15 +351,25 @@ class Session:
         """
         if prompt.kind is PromptKind.MFA_CODE:
             return ask_mfa_code(prompt)
+        if given := self.given_secret(prompt):
+            return given
+        if prompt.if_declined:
+            self.out.say(f"Press Enter to skip {prompt.owner}; {prompt.if_declined}.")
+        return ask(prompt, self.no_terminal_error(prompt).hint)
+
+    def given_secret(self, prompt: Prompt) -> Secret | None:
+        """Return the answer to a prompt if an option gives it, which --passphrase-file does."""
         file = self._option_text("passphrase_file")
         if file and prompt.kind is PromptKind.PASSPHRASE:
             return read_secret(Source.of_option(file), lambda: ask(prompt))
-        if prompt.if_declined:
-            self.out.say(f"Press Enter to skip {prompt.owner}; {prompt.if_declined}.")
+        return None
+
+    def no_terminal_error(self, prompt: Prompt) -> NoTerminal:
+        """Return the error for a prompt that cannot be shown."""
         hint = self._hint_without_terminal(prompt)
         if prompt.kind is PromptKind.PASSWORD and prompt.owner == self.default_admin:
             hint += ", or log in as another admin with --admin NAME"
-        return ask(prompt, hint)
+        return NoTerminal(prompt, hint)
 
     def _hint_without_terminal(self, prompt: Prompt) -> str:
         """Return how to give this secret without a terminal.
@@ -370,11 +379,14 @@ class Session:
         """
         if prompt.kind is PromptKind.PASSPHRASE and self.passphrase_option:
             return f"{self.passphrase_option} FILE"
-        if prompt.kind is PromptKind.PASSWORD and (key := self._password_keys().get(prompt.owner)):
+        key = self._password_keys().get(prompt.owner)
+        if key and prompt.kind is PromptKind.PASSWORD:
             return "say where it is stored: " + self._place_command(prompt, key)
         if prompt.kind is PromptKind.PASSPHRASE or not prompt.owner.replace("_", "").isalnum():
             return AT_TERMINAL
-        return f"{AT_TERMINAL}, or say where it is stored: " + self._place_command(prompt, f"passwords.{prompt.owner}")
+        if key != "password":
+            key = f"passwords.{prompt.owner}"
+        return f"{AT_TERMINAL}, or say where it is stored: " + self._place_command(prompt, key)
 
     def _place_command(self, prompt: Prompt, key: str) -> Command:
         """Return the `config set` command that names a password's source, for the context or one cluster."""

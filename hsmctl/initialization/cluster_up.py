@@ -28,6 +28,7 @@ from hsmctl.base.command import Command, OptionAdvice
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
+from hsmctl.base.lacking import naming_also
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, SET_PRICE
@@ -49,7 +50,7 @@ from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
-from hsmctl.cluster.rules.creation_checks import HSM_TYPE
+from hsmctl.cluster.rules.creation_checks import HSM_TYPE, check_options
 from hsmctl.cluster.rules.initialization import CaChoice, CaKind, HardwareCheck
 from hsmctl.cluster.rules.offline_ca import LaterOptions
 from hsmctl.cluster.rules.safety_checks import existing_hsms
@@ -168,6 +169,22 @@ class ClusterUp(Service):
         Raises Conflict if the cluster cannot be completed, or the context has no client host.
         """
         existing = self.find(request.name)
+        input_checks = () if existing or request.new.backup else self._input_checks(request)
+        with naming_also((UsageError, Conflict), *input_checks):
+            return self._plan(request, existing)
+
+    def _input_checks(self, request: UpRequest) -> tuple[Callable[[], object], ...]:
+        """Return the checks that the options or the context have what every new cluster needs."""
+        new = self._apply_creation_defaults(request)
+        cluster = replace(planned_cluster(self.account.region, {}), tags=new.tags)
+        return (
+            partial(check_options, new.hsm_type, new.mode, new.subnets, new.retention_days),
+            partial(_require_ca, request.authority),
+            partial(self._require_crypto_user, cluster),
+            partial(self._admin_sink, cluster, request),
+        )
+
+    def _plan(self, request: UpRequest, existing: Cluster | None) -> Plan:
         self.use(CliActivation).host(existing or request.name)  # raises if there is none
         if existing:
             new = request.new
@@ -233,7 +250,7 @@ class ClusterUp(Service):
         bought_hsms = sum(step.action == ClusterAction.CREATE_HSM for step in steps)
         if bought_hsms < added_hsms:
             later_hsms = pluralize(added_hsms - bought_hsms, "more HSM")
-            proofs += Proofs(warnings=(f"after the offline CA has signed, a second plan buys {later_hsms}",))
+            proofs += Proofs(warnings=(f"after the offline CA has signed, a second plan adds {later_hsms}",))
         action = "bring up"
         if new.backup:
             action = f"restore {new.backup} as"
@@ -488,8 +505,7 @@ class ClusterUp(Service):
         if self._signed_by(cluster):
             stored_anchor = self.connection.initializations.document(cluster.cluster_id, ANCHOR)
         if needs_signature(cluster):
-            if choice.ca is None:
-                raise UsageError("no CA given", "a CA is needed to sign the CSR", _CA_HINT)
+            _require_ca(choice)
             if stored_anchor:
                 return stored_anchor
             if choice.ca is CaKind.NEW:
@@ -590,10 +606,7 @@ class ClusterUp(Service):
         """Return the first admin, a second one if its password has a place, and the context's crypto user."""
         passwords = self.use(Passwords)
         context = self.connection.context_of(cluster)
-        if not context.user or context.password is None:
-            why = f"context {context.name} has no crypto user with a password"
-            fix = self.use(PasswordPlaces).missing_login_hint(cluster.cluster_id or cluster.name)
-            raise UsageError("no crypto user", why, fix + "; to type its password instead, give prompt as the place")
+        self._require_crypto_user(cluster)
         crypto_user = check_name(context.user)
         second_admin = check_name(request.second_admin)
         planned_user = partial(PlannedUser, host=host, cluster=cluster.cluster_id or request.name)
@@ -605,6 +618,13 @@ class ClusterUp(Service):
         user_sink = passwords.place_of(context.password, crypto_user)
         users.append(planned_user(name=crypto_user, role=Role.CRYPTO_USER, sink=user_sink))
         return users
+
+    def _require_crypto_user(self, cluster: Cluster) -> None:
+        context = self.connection.context_of(cluster)
+        if not context.user or context.password is None:
+            why = f"context {context.name} has no crypto user with a password"
+            fix = self.use(PasswordPlaces).missing_login_hint(cluster.cluster_id or cluster.name)
+            raise UsageError("no crypto user", why, fix + "; to type its password instead, give prompt as the place")
 
     def _second_admin_has_left(self, cluster: Cluster, request: UpRequest) -> bool:
         """Return whether only the settings ask for a second admin whom the journal shows as deleted.
@@ -808,6 +828,11 @@ class ClusterUp(Service):
         if (price := self.context.price_per_hour) is None:
             return f"{pluralize(added_hsms, 'HSM')}, billed by the hour; " + SET_PRICE
         return f"{added_hsms * price:+.2f} USD per hour"
+
+
+def _require_ca(choice: CaChoice) -> None:
+    if choice.ca is None:
+        raise UsageError("no CA given", "a CA is needed to sign the CSR", _CA_HINT)
 
 
 def _check_distinct(users: Sequence[PlannedUser]) -> None:

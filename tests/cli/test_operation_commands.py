@@ -162,12 +162,12 @@ def test_a_change_that_cannot_be_undone_is_confirmed_by_typing(
     typed: str, code: ExitCode | None, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     from hsmctl.base.errors import Denied
-    from hsmctl.cli.change import confirm
+    from hsmctl.cli.confirmation import Confirmation
 
     monkeypatch.setattr(sys, "stdin", Terminal(typed))
     if code:
         with pytest.raises(Denied, match="not confirmed"):
-            confirm("delete it", "3d4e5f", None)
+            Confirmation("delete it", "3d4e5f", None).obtain()
     else:
-        confirm("delete it", "3d4e5f", None)
+        Confirmation("delete it", "3d4e5f", None).obtain()
     assert "Type 3d4e5f to confirm" in capsys.readouterr().err

@@ -11,7 +11,7 @@ from textual.widgets import Button
 
 from hsmctl.base.errors import Denied
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
-from hsmctl.cli.change import confirm
+from hsmctl.cli.confirmation import Confirmation
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow, deleted_name
 
@@ -94,11 +94,11 @@ def test_an_hsm_is_confirmed_by_the_end_of_its_id_or_of_its_clusters_here_and_on
     delete = Step(action=ClusterAction.DELETE_HSM, says="", effect=Effect.DESTROY, inputs={"hsm": "hsm-abcdefghijk"})
     plan = replace(LONG, preconditions=(), steps=(delete,))
     for typed in (plan.confirmation, "fghijk", "hsm-abcdefghijk"):
-        confirm("remove it", plan.confirmation, typed, ids=plan.confirming_ids)
+        Confirmation("remove it", plan.confirmation, typed, ids=plan.confirming_ids).obtain()
     two = replace(plan, steps=(delete, replace(delete, inputs={"hsm": "hsm-bbbbbbbbbbb"})))
     for refused, typed in ((plan, "ghijk"), (plan, ""), (two, "fghijk")):
         with pytest.raises(Denied):
-            confirm("remove it", refused.confirmation, typed, ids=refused.confirming_ids)
+            Confirmation("remove it", refused.confirmation, typed, ids=refused.confirming_ids).obtain()
 
 
 def test_a_plan_that_deletes_nothing_can_need_the_end_of_the_id() -> None:

@@ -10,11 +10,9 @@ from hsmctl.app.left_behind import LeftBehind, left_behind_lines
 from hsmctl.app.plans import ask_to_resume, leaves_behind, playbook_of
 from hsmctl.base.asking import asking
 from hsmctl.base.command import Command
-from hsmctl.base.errors import ExitCode, HsmctlError, Interrupted
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, clip_long_words, instant
-from hsmctl.change.operations import check_preconditions
-from hsmctl.change.playbook import Playbook
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
 from hsmctl.change.rules.plan import confirmation_reason
 from hsmctl.change.rules.plan_summary import summarize_plan
@@ -26,20 +24,20 @@ from hsmctl.cli.change import (
     can_ask,
     change_result,
     changes,
-    confirm,
     planning_occasions,
     settle_settings,
 )
 from hsmctl.cli.change_progress import run_with_progress
 from hsmctl.cli.change_view import CHANGE, PLAN, StepRow, plan_document, short_check_lines, step_document
+from hsmctl.cli.confirmation import Confirmation
 from hsmctl.cli.dry_run import with_opened_keys
+from hsmctl.cli.needs import meet_needs
 from hsmctl.cli.parameters import Completed, only_cluster_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import LONG, Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.rules.takeover import takeover_warning_after
-from hsmctl.connection import Connection
 from hsmctl.key.planned_tokens import PlannedTokens
 
 
@@ -167,20 +165,14 @@ def resume(session: Session, operation: str, options: ChangeOptions, **overrides
     summary = session.out.runnable(summarize_plan(plan))
     for line in short_check_lines(summary, left_out=summary.unmet[:1]):
         session.out.say(clip_long_words(line))
-    check_preconditions(summarize_plan(plan))
-    # The operator types `confirmation`, usually the end of the target's id, or gives it with --confirm.
+    confirmation = None
     if open_operation.destructive:
         why = confirmation_reason(record.step for record in open_operation.left)
-        confirm(
-            open_operation.plan.title,
-            open_operation.confirmation,
-            options.confirm,
-            why,
-            open_operation.plan.confirming_ids,
-        )
+        ids = open_operation.plan.confirming_ids
+        confirmation = Confirmation(open_operation.plan.title, open_operation.confirmation, options.confirm, why, ids)
     elif one_way_steps((record.step for record in open_operation.left), playbook) and can_ask(options):
-        confirm(plan.title, open_operation.confirmation, None)
-    _ask_token_passwords(connection, open_operation, playbook)
+        confirmation = Confirmation(plan.title, open_operation.confirmation, None)
+    meet_needs(session, open_operation, playbook, summarize_plan(plan).unmet, confirmation)
     # The list above numbers every step, unlike a plan.
     step_lines = {
         record.number: f"step {record.number} of {len(plan.steps)}: {record.step.heading}"
@@ -198,19 +190,6 @@ def resume(session: Session, operation: str, options: ChangeOptions, **overrides
         region=open_operation.plan.region,
         warnings=warnings,
     )
-
-
-def _ask_token_passwords(connection: Connection, operation: Operation, playbook: Playbook) -> None:
-    """Ask now for the passwords of the tokens that the steps use, so that no prompt follows their checks."""
-    for name in sorted({name for uses in playbook.uses(operation) for name in uses.tokens if name}):
-        try:
-            replica = connection.replicas.planned(name, operation.plan.cluster_id)
-            if not connection.logins.find(replica).is_stored:
-                connection.logins.get(replica)
-        except Interrupted:
-            raise
-        except HsmctlError:  # the step reports it, if it needs this login
-            continue
 
 
 @verb("abandon", 'hsmctl operation abandon 01KAT3 --reason "done by hand"', limit=LONG)

@@ -158,8 +158,13 @@ class Precondition:
             Conflict: it is not met; the error says why and how to fix it.
         """
         if not self.met:
-            kind = AlreadyExists if self.marks.name_taken else Conflict
-            raise kind(self.refusal, self.why, self.fix)
+            raise self.error
+
+    @property
+    def error(self) -> Conflict:
+        """The error with which it refuses a change if it is not met."""
+        kind = AlreadyExists if self.marks.name_taken else Conflict
+        return kind(self.refusal, self.why, self.fix)
 
     def covers(self, later: Precondition) -> bool:
         """Return whether the reason that waived this failure also waives a later one.

@@ -23,7 +23,6 @@ from hsmctl.cli.change import (
     ChangeOptions,
     begin_change,
     changes,
-    confirm,
     may_break,
     override_options,
     run_change,
@@ -31,6 +30,8 @@ from hsmctl.cli.change import (
     settle_settings,
 )
 from hsmctl.cli.change_progress import run_with_progress
+from hsmctl.cli.confirmation import Confirmation
+from hsmctl.cli.needs import meet_needs
 from hsmctl.cli.parameters import OrCluster, OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
@@ -135,7 +136,7 @@ def up(
 
     Only what is missing is done.
 
-    The client host, the network and the quotas are checked before anything is bought. Then one plan creates the cluster
+    The client host, the network and the quotas are checked before anything is billed. Then one plan creates the cluster
     and its first HSM, verifies the hardware, signs the CSR, initializes and activates the cluster, creates the
     context's crypto user, adds the other HSMs, sets up the client hosts and checks that the HSMs are in sync. NAME is
     the cluster's tag Name, or its id, and confirms the plan.
@@ -178,8 +179,10 @@ def up(
     earlier = _find_earlier(connection, request) if runs_here else None
     if earlier and connection.use(UpResumption).should_resume(earlier, request):
         session.out.say(f"{earlier.plan.title}: {pluralize(len(earlier.left), 'step')} left")
-        confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
-        events = operations.resume(earlier.operation_id, plans.playbook_of(connection, NOUN), confirmed=True)
+        playbook = plans.playbook_of(connection, NOUN)
+        confirmation = Confirmation(earlier.plan.title, name, options.confirm, "it changes the cluster")
+        meet_needs(session, earlier, playbook, (), confirmation)
+        events = operations.resume(earlier.operation_id, playbook, confirmed=True)
         return _finish(session, earlier.plan, events, None, save=options.save)
     if options.dry_run and session.hand_over is None:
         earlier = connection.use(UpResumption).find_replaced(request)

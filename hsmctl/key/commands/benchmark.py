@@ -6,7 +6,7 @@ result to a `BenchRow`.
 
 import click
 
-from hsmctl.cli.change import confirm
+from hsmctl.cli.confirmation import Confirmation
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
@@ -71,12 +71,12 @@ def bench_token(
     # `sample_keys` is true only in a lab, where no real client can be slowed down.
     if not session.connection.context.conveniences.sample_keys and not is_software(facts):
         confirmation = replicas[0].cluster_id[-6:] or replicas[0].name
-        confirm(
+        Confirmation(
             f"run benchmarks on {replicas[0].cluster_id or replicas[0].name}",
             confirmation,
             typed,
             "they slow down other clients",
-        )
+        ).obtain()
     selected_benches = service.choose(facts, benches)
     measurements = service.measure(
         replicas, selected_benches, seconds=seconds, processes=processes, threads=threads, setup_seconds=choice.seconds

@@ -8,6 +8,7 @@ import click
 from hsmctl.aws.cluster import find_cluster, is_id
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
+from hsmctl.base.lacking import naming_also
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.plan import Plan
@@ -23,6 +24,7 @@ from hsmctl.cli.change_progress import run_with_progress
 from hsmctl.cli.change_view import CHANGE
 from hsmctl.cli.key_tokens import token_or_cluster, use_only_host
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, if_missing_option
+from hsmctl.cli.secret_prompt import NoTerminal
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.host.rules.serving import NotServed
@@ -159,19 +161,20 @@ def copy_keys(
             account = session.connection.account.caller().account
         elif crypto_user:
             raise UsageError("cannot use --crypto-user", "neither token names a cluster", "leave it out")
-        copying = selection.with_warnings(
-            session.connection.use(KeyCopy).plan(
-                source_end,
-                target_end,
-                selection.names,
-                selection.pick,
-                account,
-                allow_duplicate=allow_duplicate,
-                if_missing=if_missing,
-                dry_run=options.dry_run,
-                allow_break=options.allow_break,
+        with naming_also(NoTerminal, lambda: session.connection.logins.get(target_end.replica)):
+            copying = selection.with_warnings(
+                session.connection.use(KeyCopy).plan(
+                    source_end,
+                    target_end,
+                    selection.names,
+                    selection.pick,
+                    account,
+                    allow_duplicate=allow_duplicate,
+                    if_missing=if_missing,
+                    dry_run=options.dry_run,
+                    allow_break=options.allow_break,
+                )
             )
-        )
         return copying if copying.steps or copying.unmet else Fulfilled(copying, {})
 
     with choice.explain_missing_key(), choice.explain_quorum_errors():
