@@ -25,6 +25,7 @@ from hsmctl.net.rules.aws_query import NetworkFailure
 pytestmark = [pytest.mark.extended, pytest.mark.xdist_group("config-setup")]
 OPS_CU = "file:lab/secrets/ops_cu"
 BILLING = "file:billing.pin"
+NO_PASSWORDS = (ExitCode.PARTIAL,)
 
 
 @pytest.fixture(scope="module")
@@ -88,6 +89,22 @@ def test_options_alone_lead_to_a_check_of_all_keys(lab, path):
     assert context.customer_ca.read_text() == (lab.folder / "lab/ca/customer-ca.pem").read_text()
 
 
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [
+        ("", ExitCode.PARTIAL),
+        (f"--host app1 --password-source ops_cu={OPS_CU} --test-passwords", ExitCode.PARTIAL),
+        (f"--host app1 --password-source ops_cu={OPS_CU} --password-source billing=prompt", ExitCode.PARTIAL),
+        (f"--host app1 --password-source ops_cu={OPS_CU} --password-source billing={BILLING}", ExitCode.OK),
+    ],
+    ids=["no host", "a password is missing", "nobody can type it", "no password is tried"],
+)
+def test_a_script_gets_the_exit_code_of_the_next_check(path, options, code):
+    ended = hsmctl(f"config setup {options}", (code,))
+    assert ("? " in ended.out) is (code is ExitCode.PARTIAL)
+    hsmctl("sync check -c prod", (code,))
+
+
 def test_an_interrupted_setup_goes_on_and_tries_no_password_unasked(path):
     with pytest.raises(Interrupted):
         set_up(
@@ -115,7 +132,8 @@ def test_an_interrupted_setup_goes_on_and_tries_no_password_unasked(path):
 
 
 def test_skipping_every_password_keeps_a_user_until_another_gets_one(path):
-    set_up(("Which", "1"), ("recorded", "skip"), ("ops_cu", "skip"), ("billing", "skip"))
+    result, _ = set_up(("Which", "1"), ("recorded", "skip"), ("ops_cu", "skip"), ("billing", "skip"))
+    assert result.exit_code == hsmctl("sync check -c prod").code
     context = read(path)["prod"]
     assert context.user == "ops_cu"
     assert context.password is None
@@ -135,16 +153,16 @@ def logins(path):
 
 
 def test_the_other_hosts_are_recorded_by_the_printed_command(path):
-    assert "--record-host all" in hsmctl("config setup --host app1").err
+    assert "--record-host all" in hsmctl("config setup --host app1", NO_PASSWORDS).err
     assert "app9: it is not among" in hsmctl("config setup --record-host app9", (ExitCode.PARTIAL,)).err
-    assert "Not recorded" not in hsmctl("config setup --record-host all").err
+    assert "Not recorded" not in hsmctl("config setup --record-host all", NO_PASSWORDS).err
     assert list(logins(path)) == ["app1", "app2"]
     assert not logins(path)["app2"]
     assert "app2" in hsmctl("net explain -c prod").out
 
 
 def test_all_hosts_get_a_login(path):
-    hsmctl("config setup --host all --timeout 5m")
+    hsmctl("config setup --host all --timeout 5m", NO_PASSWORDS)
     assert logins(path) == {"app1": "app1", "app2": "app2"}
 
 
@@ -179,7 +197,8 @@ def test_an_option_that_does_not_work_fails_the_run(path):
 def test_the_cluster_is_found_past_a_denied_region(path, monkeypatch):
     fault_id = data("lab fault inject region-denied --region us-west-2", "fault_id")
     monkeypatch.setenv("AWS_REGION", "us-west-2")
-    assert "us-west-2 (cloudhsm:DescribeClusters denied by a service control policy)" in hsmctl("config setup").err
+    ended = hsmctl("config setup", NO_PASSWORDS)
+    assert "us-west-2 (cloudhsm:DescribeClusters denied by a service control policy)" in ended.err
     assert read(path)["prod"].region == "us-east-1"
     hsmctl(f"lab fault clear {fault_id}")
 

@@ -27,7 +27,7 @@ from hsmctl.host.io.cli_transcript import CliTranscript
 from hsmctl.host.io.cli_trial import cli_trial
 from hsmctl.sync.checking.checks import KnownTarget, SyncChecks
 from hsmctl.sync.listing.key_listing import KeyListings
-from hsmctl.sync.rules.checking.request import SyncRequest
+from hsmctl.sync.rules.checking.request import Requirements, SyncRequest
 from hsmctl.sync.rules.checking.result import EvidenceResult
 from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.verdict import SyncVerdict
@@ -161,6 +161,7 @@ class Setup:
         hosts.run()
         unused_password_sources = set(conversation.answers.password_sources)
         allowed_users: dict[str, list[str]] = {}
+        untried_users: dict[str, list[str]] = {}
         for cluster in filter(hosts.connected_host, clusters):
             users = UserSetup(conversation, draft, cluster, is_new=hosts.is_new(cluster))
             try:
@@ -169,27 +170,35 @@ class Setup:
                 raise
             except HsmctlError as error:
                 conversation.omit(f"The users of {title(cluster)} could not be set up: {error}", error.hint)
+            untried_users[cluster.cluster_id] = users.untried_users
             unused_password_sources -= users.used_answers
         for user in sorted(unused_password_sources):
             conversation.dialog.tell(Mark.BAD, f"The password source of {user} was not saved: no such user was found")
             conversation.has_failed = True
         draft.connection.account.forget_answers()
-        return [self._run_first_check(draft, cluster, allowed_users.get(cluster.cluster_id)) for cluster in clusters]
+        return [
+            self._run_first_check(
+                draft, cluster, allowed_users.get(cluster.cluster_id), untried_users.get(cluster.cluster_id, ())
+            )
+            for cluster in clusters
+        ]
 
-    def _run_first_check(self, draft: Draft, cluster: Cluster, users: Sequence[str] | None) -> FirstCheck:
-        """Run the sync check of a cluster.
+    def _run_first_check(
+        self, draft: Draft, cluster: Cluster, users: Sequence[str] | None, untried_users: Sequence[str]
+    ) -> FirstCheck:
+        """Run the sync check of a cluster. Like `sync check`, it is incomplete if a crypto user has no password.
 
         Args:
-            users: The only crypto users that it may log in as. If this is empty, it uses a client host without a login;
-                if None, it uses only AWS's key counts.
+            users: The only crypto users that it may log in as; None to use only AWS's key counts.
+            untried_users: Those with a password that it may not try. Their keys are only counted.
         """
         self._conversation.dialog.tell(Mark.PENDING, f"Checking {title(cluster)}")
         connection = draft.connection
         draft.drop()
-        level = EvidenceLevel.CONTROL if users is None else EvidenceLevel.HOST
-        if users:
+        level = EvidenceLevel.CONTROL
+        if users is not None:
             level = EvidenceLevel.LOGIN
-            _limit_to_users(connection, cluster, users)
+            _limit_to_users(connection, cluster, users, untried_users)
             with asking(Asking.CHECK):
                 connection.use(KeyListings).ask_passwords(cluster.cluster_id)
         check = FirstCheck(
@@ -200,7 +209,7 @@ class Setup:
             all_keys=False,
             next_step=Command("sync check", cluster=cluster.cluster_id),
         )
-        request = SyncRequest(via=level, in_background=True)
+        request = SyncRequest(via=level, requirements=Requirements(every_owner=True), in_background=True)
         try:
             result = connection.use(SyncChecks).check(KnownTarget(connection, cluster), request)
         except Interrupted:
@@ -221,16 +230,18 @@ class Setup:
         )
 
 
-def _limit_to_users(connection: Connection, cluster: Cluster, users: Sequence[str]) -> None:
-    """Change the connection's settings, without saving them, so that only these users have passwords."""
+def _limit_to_users(connection: Connection, cluster: Cluster, users: Sequence[str], counted: Sequence[str]) -> None:
+    """Change the settings, without saving them, so that only `users` have passwords, and `counted` need none."""
     sources = {
         user: connection.logins.find(cluster.cluster_id, user).source or Source(SourceKind.PROMPT) for user in users
     }
-    first_user, *other_users = users
+    first_user, *other_users = users or ("",)
+    saved = connection.context_of(cluster)
     context = replace(
-        connection.context_of(cluster),
+        saved,
         user=first_user,
-        password=sources[first_user],
+        password=sources.get(first_user),
+        count_only_users=(*saved.count_only_users, *counted),
         passwords=sources,
         crypto_users=tuple(other_users),
         tokens=(),

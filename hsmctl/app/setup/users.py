@@ -53,6 +53,8 @@ class UserSetup:
         self._users: Sequence[HsmUser] = ()
         self._allowed_users: list[str] = []
         self._skipped_users: list[str] = []
+        self.untried_users: list[str] = []
+        """The users whose password a later check will get, although it was not tried."""
         self.used_answers: set[str] = set()
         """The keys of `Answers.password_sources` that name a user of this cluster."""
 
@@ -265,6 +267,9 @@ class UserSetup:
         return consent
 
     def _omit_untried(self, names: Sequence[str]) -> None:
+        find_login = partial(self._connection.logins.find, self._cluster.cluster_id)
+        can_ask = self._conversation.dialog.can_ask
+        self.untried_users += (name for name in names if can_ask or find_login(name).is_stored)
         fix = Command("sync check", cluster=self._cluster.cluster_id)
         self._conversation.omit(
             f"No password of {list_names(names)} was tried, so those keys are only counted now", fix
