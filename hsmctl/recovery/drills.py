@@ -25,6 +25,7 @@ from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait, outlast_outage, poll_until
 from hsmctl.base.settings.hints import SET_PRICE
 from hsmctl.base.text_format import elapsed_text, instant, pluralize
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.action import Action, served_by
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.impact import Impact
@@ -51,6 +52,7 @@ from hsmctl.cluster.rules.past_drills import (
 )
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.connection import Service
+from hsmctl.connection.logins import Logins
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.recovery.drill_client import DrillReader
 from hsmctl.recovery.drill_removal import (
@@ -73,15 +75,27 @@ from hsmctl.recovery.rules.drill import (
 )
 from hsmctl.recovery.rules.drill_coverage import drill_coverage, drill_faults
 from hsmctl.recovery.rules.drill_failure import DrillNotPassed
-from hsmctl.recovery.rules.drill_steps import ComparisonInputs, DrillAction, DrillClient, DrillHostInputs, DrillInputs
+from hsmctl.recovery.rules.drill_steps import (
+    TAKEN_SHA256,
+    ComparisonInputs,
+    DrillAction,
+    DrillClient,
+    DrillHostInputs,
+    DrillInputs,
+)
 from hsmctl.recovery.rules.finding import MORE_QUOTA
 from hsmctl.recovery.rules.interim import InterimEvidence
 from hsmctl.recovery.rules.manifest import Manifest
+from hsmctl.state.rules.observation import NEVER
 from hsmctl.status.rules.drill_leftovers import NOUN, SOURCE_TAG, TAG, TEMPORARY, DrillLeftover, find_leftovers
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _KEY_COUNT_TIMEOUT = timedelta(minutes=10)
 """How long to wait for the first key count of a new HSM in CloudWatch."""
+_OWN_MANIFEST_NOTE = (
+    "without a signed manifest, the backup is compared with the cluster as it is now: "
+    "keys and users that are newer than the backup, or already lost, are not tested"
+)
 _UNRESTORABLE_NOTE = (
     "the backup is damaged, or AWS could not create an HSM in this AZ; test another backup to find out which"
 )
@@ -98,9 +112,9 @@ class DrillOptions:
     subnet: str | None = None
     tags: Mapping[str, str] = field(default_factory=dict)
     """Further tags of the temporary cluster. It gets none of the source's, which other programs may act on."""
-    asks_passwords: bool = False
-    """Whether passwords that are not stored are asked for during planning. No prompt may wait later, while an HSM is
-    being billed."""
+    reads_passwords: bool = False
+    """Whether the stored passwords are read during planning, so that none turns out to be missing after an HSM was
+    bought."""
 
     def __post_init__(self) -> None:
         for name in self.tags:
@@ -133,13 +147,15 @@ class Drills(Service):
         cluster. One HSM is then enough (`client.hsms`), because that file can turn off the key availability check.
         Otherwise the cluster needs two HSMs, and is added to the host's normal configuration.
 
+        If this machine has no manifest of the source, the first step takes one.
+
         Raises Conflict if there is no suitable manifest, subnet or client host, or if the backup is not READY.
         """
         source_id = origin(backup)
         drill_id = secrets.token_hex(8)
         clusters = self.plane.clusters()
-        signed_manifest = self._load_manifest(backup, options)
         source_cluster = next((candidate for candidate in clusters if candidate.cluster_id == source_id), None)
+        signed_manifest = self._load_manifest(backup, source_cluster, options)
         subnet = self._choose_subnet(options.subnet, source_cluster)
         restore_plan = self._plan_restore(backup, subnet, drill_id, options.tags)
         source_security_group = (
@@ -147,9 +163,11 @@ class Drills(Service):
         )
         client = self.use(DrillReader).choose(source_id, options.client, source_security_group)
         inputs = DrillInputs(drill=drill_id, source=source_id, backup=backup.backup_id, region=restore_plan.region)
+        comparison = self._comparison_inputs(backup, signed_manifest, drill_id)
         steps = (
+            *(() if signed_manifest else (self._manifest_step(inputs, comparison, client),)),
             *inputs.add_to_steps(restore_plan.steps),
-            *_drill_steps(inputs, client, subnet.zone, self._comparison_inputs(backup, signed_manifest)),
+            *_drill_steps(inputs, client, subnet.zone, comparison),
         )
         # The restore plan waives the check for several zones, which a temporary cluster does not need.
         checks = (precondition for precondition in restore_plan.preconditions if not precondition.waived)
@@ -161,13 +179,13 @@ class Drills(Service):
             subject=f"drill-{source_id}",
             steps=steps,
             preconditions=(
-                _signature_precondition(signed_manifest),
+                *(self._manifest_checks(signed_manifest) if signed_manifest else ()),
                 *checks,
                 *mtls_checks,
                 self.check_hsm_quota(clusters, client.hsms),
             ),
             warnings=(
-                *_warnings(client, signed_manifest.manifest.taken_at, self._backup_time(backup)),
+                *_warnings(client, signed_manifest, self._backup_time(backup)),
                 *self.use(Backups).revocation_warnings(backup),
             ),
             cost=self._describe_cost(client.hsms, steps),
@@ -225,32 +243,47 @@ class Drills(Service):
     def _backup_time(self, backup: Backup) -> datetime:
         return backup.created or self.clock.now()
 
-    def _load_manifest(self, backup: Backup, options: DrillOptions) -> VerifiedManifest:
-        """Verify the chosen or nearest manifest, and check that its crypto users' passwords are available."""
-        file = options.manifest or self.use(Manifests).nearest(origin(backup), self._backup_time(backup))
-        signed = self.use(Manifests).read_verified(file, options.signer)
+    def _load_manifest(self, backup: Backup, source: Cluster | None, options: DrillOptions) -> VerifiedManifest | None:
+        """Verify the chosen or nearest manifest. Return None if there is none, and the source can still be listed."""
+        manifests = self.use(Manifests)
+        is_demanded = options.manifest or options.signer
+        if source and source.active_hsms and not is_demanded and not manifests.stored_files(source.cluster_id):
+            return None
+        file = options.manifest or manifests.nearest(origin(backup), self._backup_time(backup))
+        signed = manifests.read_verified(file, options.signer)
         manifest = signed.manifest
         if manifest.cluster_id != origin(backup):
             why = f"it describes {manifest.cluster_id}, but the backup is of {origin(backup)}"
             raise Conflict(str(file), why, "give another --manifest or --backup")
-        for user in manifest.listed_by:
-            self._check_password(manifest.cluster_id, user, file, asks=options.asks_passwords)
+        logins = self.connection.logins
+        for user in manifest.listed_by if options.reads_passwords else ():
+            if logins.has_password(manifest.cluster_id, user):
+                logins.get(manifest.cluster_id, user)
         return signed
 
-    def _check_password(self, cluster_id: str, user: str, manifest: Path, *, asks: bool) -> None:
-        """Raise Conflict if the context has no password for a crypto user of the manifest.
+    def _manifest_checks(self, signed: VerifiedManifest) -> Iterator[Precondition]:
+        """Yield the check of the signature, and a failed one if crypto users of the manifest have no password.
 
-        Without it the drill could not pass. It is enough that the password is at hand, or that the context names the
-        user, who is then prompted for it. With `asks`, the password is read or prompted for now.
+        It is enough that the context names a user, whose password is then asked for.
         """
+        yield _signature_precondition(signed)
+        cluster_id = signed.manifest.cluster_id
         with asking(Asking.CHECK):
-            can_get_password = self.connection.logins.can_get_password(cluster_id, user)
-        if not can_get_password:
-            why = f"it lists the keys of {user}, whose password the context does not have"
-            fix = "say where it is stored: " + self.use(PasswordPlaces).missing_place_command(cluster_id, user)
-            raise Conflict(str(manifest), why, fix)
-        if asks:
-            self.connection.logins.get(cluster_id, user)
+            can_get_password = partial(self.connection.logins.can_get_password, cluster_id)
+            users = [user for user in signed.manifest.listed_by if not can_get_password(user)]
+        if users:
+            yield Precondition(
+                what="the keys of the manifest can be listed",
+                problem="a password is missing",
+                holds=False,
+                why=f"the manifest lists the keys of {', '.join(users)}, whose password the context does not have",
+                fix="say where it is stored: " + self.use(PasswordPlaces).missing_place_command(cluster_id, *users),
+            )
+
+    def _manifest_step(self, drill: DrillInputs, comparison: ComparisonInputs, client: DrillClient) -> Step:
+        host = client.name if client.name in self.connection.host_names(drill.source) else ""
+        taking = TakeManifest(host=host, manifest=comparison.manifest, drill=drill)
+        return taking.step("list the cluster's keys and users as the manifest")
 
     def _choose_subnet(self, wanted: str | None, cluster: Cluster | None) -> ClusterSubnet:
         """Return the requested subnet, or else one of the source cluster, or else one from the context."""
@@ -276,14 +309,18 @@ class Drills(Service):
         )
         return self.use(Clusters).plan_create(new, {SafetyCheck.ZONES: "temporary"})
 
-    def _comparison_inputs(self, backup: Backup, signed: VerifiedManifest) -> ComparisonInputs:
+    def _comparison_inputs(self, backup: Backup, signed: VerifiedManifest | None, drill_id: str) -> ComparisonInputs:
         backup_time = self._backup_time(backup)
         ready = ready_backups(self.use(Backups).usable_backups(), origin(backup))
         previous_backup_id = next(
             (candidate.backup_id for candidate in ready if self._backup_time(candidate) < backup_time), ""
         )
         return ComparisonInputs(
-            manifest=str(signed.file), sha256=signed.digest, backup_at=backup_time.isoformat(), older=previous_backup_id
+            manifest=str(signed.file if signed else self.use(Manifests).drill_file(origin(backup), drill_id)),
+            sha256=signed.digest if signed else "",
+            backup_at=backup_time.isoformat(),
+            older=previous_backup_id,
+            listed_by=signed.manifest.listed_by if signed else (),
         )
 
     def check_hsm_quota(self, clusters: Sequence[Cluster], new_hsms: int) -> Precondition:
@@ -318,6 +355,7 @@ class Drills(Service):
         """Return the steps of a drill; clusters and HSMs are created as in every other plan."""
         actions = {
             **served_by(self.use(Clusters), CreateTemporaryCluster, WaitForTemporaryCluster),
+            **served_by(self, TakeManifest),
             **served_by(self, CreateTemporaryHsm, WaitForTemporaryHsm),
             **served_by(self, AdmitDrillClient, CompareWithManifest, UnconfigureDrillClient, ReportDrill),
             **served_by(self, DeleteTemporaryHsms, DeleteTemporaryCluster, DeleteTemporaryBackups),
@@ -346,6 +384,34 @@ class Drills(Service):
         return drill_results(self.journal.summary().records_of(DRILL_RECORD_KIND)).get(
             DrillInputs.of(step.inputs).drill
         )
+
+
+@dataclass(frozen=True, kw_only=True)
+class TakeManifest(Action[Drills]):
+    """Takes a manifest of the source cluster. It refuses a cluster that is not healthy, before anything is bought."""
+
+    action = DrillAction.TAKE_MANIFEST
+    effect = Effect.WAIT
+    permissions = ("cloudwatch:GetMetricData",)
+    impact = Impact.NONE
+
+    host: str
+    """The client host; empty for one that serves the source."""
+    manifest: str
+    """The path of the file to write."""
+    drill: DrillInputs
+
+    @override
+    def secrets(self, operation: Operation) -> Iterator[StepSecret]:
+        return _password_secrets(self.service.connection.logins, self.drill.source)
+
+    @override
+    def run(self, results: StepResults) -> Wait[StepResults]:
+        yield "listing keys and users"
+        cluster = self.service.account.cluster(self.drill.source)
+        manifests = self.service.use(Manifests)
+        digest = yield from manifests.take_for_drill(cluster, self.host or None, Path(self.manifest), seconds_left())
+        return {TAKEN_SHA256: digest}
 
 
 class CreateTemporaryCluster(CreateCluster):
@@ -462,17 +528,12 @@ class CompareWithManifest(Action[Drills]):
 
     @override
     def secrets(self, operation: Operation) -> Iterator[StepSecret]:
-        """Yield the passwords of the source cluster's crypto users that must be prompted for."""
-        source = self.drill.source
-        for user in self.service.connection.logins.named_users(source):
-            if not self.service.connection.logins.has_password(source, user):
-                yield StepSecret(read=partial(self.service.connection.logins.get, source, user))
+        return _password_secrets(self.service.connection.logins, self.drill.source, self.comparison.listed_by)
 
     @override
     def run(self, results: StepResults) -> Wait[StepResults]:
-        result = _initial_result(
-            self.drill, self.comparison, self.drill.temporary_id(results), self.service.clock.now()
-        )
+        comparison = replace(self.comparison, sha256=self.comparison.sha256 or results[TAKEN_SHA256])
+        result = _initial_result(self.drill, comparison, self.drill.temporary_id(results), self.service.clock.now())
         try:
             record = (
                 _early_end_record(result, results)
@@ -528,12 +589,20 @@ class CompareWithManifest(Action[Drills]):
     def _comparison_record(
         self, result: DrillResult, manifest: Manifest, restored: RestoredContents
     ) -> dict[str, object]:
-        """Return the record of a comparison, with what has failed, or with the failures that it has checked again."""
+        """Return the record of a comparison, with what has failed, or with the failures that it has checked again.
+
+        A manifest that the drill took lacks what the cluster has lost, so it counts as older than any failure's.
+        """
+        is_own_manifest = not self.comparison.sha256
+        if is_own_manifest:
+            result = replace(result, notes=(_OWN_MANIFEST_NOTE, *result.notes))
         if result.verdict is DrillVerdict.FAILED:
             return _record(result, faults=drill_faults(result, manifest))
         if result.verdict is DrillVerdict.UNKNOWN:
             return _record(result)
         coverage = drill_coverage(result, manifest, restored)
+        if is_own_manifest:
+            coverage = replace(coverage, manifest_at=NEVER)
         return _record(
             result, rechecked=rechecked_failures(result.cluster_id, coverage, self.service.use(Backups).drills())
         )
@@ -615,12 +684,21 @@ def _drill_steps(drill: DrillInputs, client: DrillClient, zone: str, comparison:
         ),
         *drill.add_to_steps(add_hsms),
         CompareWithManifest(client=host, comparison=comparison, drill=drill).step(
-            f"read users and keys through {client.name}, compare them with the manifest, record the result"
+            f"read users and keys through {client.name}, compare them with the manifest, record the result",
+            short="compare its users and keys with the manifest",
         ),
         *removal_steps(drill),
         UnconfigureDrillClient(client=host, drill=drill).step(f"remove its configuration from {client.name}"),
         ReportDrill(drill=drill).step("report the result"),
     )
+
+
+def _password_secrets(logins: Logins, source: str, users: Sequence[str] = ()) -> Iterator[StepSecret]:
+    """Yield the passwords that must be typed of these crypto users, or else of those that the settings name."""
+    named_users = logins.named_users(source)
+    for user in users or named_users:
+        if user in named_users and not logins.has_password(source, user):
+            yield StepSecret(read=partial(logins.get, source, user))
 
 
 def _signature_precondition(signed: VerifiedManifest) -> Precondition:
@@ -631,9 +709,11 @@ def _signature_precondition(signed: VerifiedManifest) -> Precondition:
     return Precondition(what="the manifest's signature is valid", holds=True, why=why)
 
 
-def _warnings(client: DrillClient, manifest_at: datetime, backup_at: datetime) -> Iterator[str]:
+def _warnings(client: DrillClient, signed: VerifiedManifest | None, backup_at: datetime) -> Iterator[str]:
     yield "if the restore test is interrupted, the temporary cluster is billed until you resume the operation"
-    if manifest_at > backup_at:
+    if signed is None:
+        yield _OWN_MANIFEST_NOTE
+    elif signed.manifest.taken_at > backup_at:
         yield f"the backup of {instant(backup_at)} is older than the manifest: newer keys and users are not tested"
     if not client.own_file:
         yield f"while the keys are read, other users of cloudhsm-cli on {client.name} must give --cluster-id"

@@ -2,8 +2,11 @@
 
 `recovery manifest` creates a manifest from a sync check, and stores it in hsmctl's state folder. `backup drill` later
 compares a restored backup with it. The journal records each signing key, so that the key is trusted later.
+
+A restore test that finds no manifest takes one for itself. That is kept apart, so that no later test relies on it.
 """
 
+import logging
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -13,6 +16,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied
+from hsmctl.base.polling import Wait
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.connection import Service
 from hsmctl.host.approval import SigningKey
@@ -20,13 +24,25 @@ from hsmctl.recovery.io.manifest_files import SignedManifest, read_manifest
 from hsmctl.recovery.rules.manifest import Manifest, key_entries, user_entries
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.listing.key_listing import KeyListings
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence
+from hsmctl.sync.rules.checking.required_keys import only_needs_time
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
+    KEY_METRIC,
+    ClusterEvidence,
+    EvidenceKind,
+    SyncFinding,
+)
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.listing.key_scope import KeyScope
 
 _JOURNAL_RECORD = "manifest-signed"
 _FILE_NAME_FORMAT = "%Y%m%dT%H%M%S.%fZ.json"
+_PAUSE_SECONDS = 3.0
+_LONGEST_WAIT_SECONDS = 60.0
+"""For how long a key that is being copied is waited for."""
+_logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,20 +75,50 @@ class Manifests(Service):
         Args:
             copy: A further file to write the manifest to; None for none.
         """
-        with asking(Asking.CHECK):
-            self.use(KeyListings).ask_passwords(cluster.cluster_id)  # a prompt comes before the time limit starts
-            deadline = self.clock.monotonic() + seconds
-            report = self.use(EvidenceChecks).check(cluster, frozenset(EvidenceLevel), host, deadline)
-        scope = _require_healthy(report)
-        manifest = _build_manifest(report.evidence, scope, self.clock.now())
+        taking = self._take(cluster, host, seconds)
+        try:
+            while True:
+                _logger.info("%s", next(taking))
+        except StopIteration as end:
+            manifest, scope = end.value
         signed = SignedManifest.of(manifest, key)
         if copy is not None:
             signed.write(copy)
-        record_fields = {"cluster": cluster.cluster_id, "what": "manifest signed"}
-        self.journal.append(_JOURNAL_RECORD, {**record_fields, "sha256": signed.digest, "signer": signed.signer})
         file = self.folder / cluster.cluster_id / manifest.taken_at.astimezone(UTC).strftime(_FILE_NAME_FORMAT)
-        signed.keep(file)
+        self._keep(signed, cluster.cluster_id, file)
         return VerifiedManifest(manifest, copy or file, signed.digest, signed.signer), scope
+
+    def drill_file(self, cluster_id: str, drill_id: str) -> Path:
+        """Return where a restore test keeps the manifest that it takes for itself."""
+        return self.folder / cluster_id / "drills" / f"{drill_id}.json"
+
+    def take_for_drill(self, cluster: Cluster, host: str | None, file: Path, seconds: float) -> Wait[str]:
+        """Store a manifest of the cluster in `file`, and return its SHA-256. Raises Conflict as `sign` does."""
+        manifest, _ = yield from self._take(cluster, host, seconds)
+        signed = SignedManifest.with_one_time_key(manifest)
+        self._keep(signed, cluster.cluster_id, file)
+        return signed.digest
+
+    def _take(self, cluster: Cluster, host: str | None, seconds: float) -> Wait[tuple[Manifest, KeyScope]]:
+        """List a healthy cluster. While a key is being copied, list it again if there is time for that."""
+        with asking(Asking.CHECK):
+            self.use(KeyListings).ask_passwords(cluster.cluster_id)  # a prompt comes before the time limit starts
+        deadline = self.clock.monotonic() + seconds
+        last_start = min(deadline, self.clock.monotonic() + _LONGEST_WAIT_SECONDS)
+        while True:
+            began = self.clock.monotonic()
+            report = self.use(EvidenceChecks).check(cluster, frozenset(EvidenceLevel), host, deadline)
+            now = self.clock.monotonic()
+            if not _awaits_copy(report) or now + _PAUSE_SECONDS + 2 * (now - began) >= last_start:
+                scope = _require_healthy(report)
+                return _build_manifest(report.evidence, scope, self.clock.now()), scope
+            yield "waiting for a new key to reach every HSM"
+            self.clock.sleep(_PAUSE_SECONDS)
+
+    def _keep(self, signed: SignedManifest, cluster_id: str, file: Path) -> None:
+        record_fields = {"cluster": cluster_id, "what": "manifest signed"}
+        self.journal.append(_JOURNAL_RECORD, {**record_fields, "sha256": signed.digest, "signer": signed.signer})
+        signed.keep(file)
 
     def stored_files(self, cluster_id: str) -> dict[datetime, Path]:
         """Return the files of a cluster's manifests on this machine, by the time they were taken."""
@@ -158,19 +204,39 @@ def _require_healthy(report: CoverageReport) -> KeyScope:
     return scope
 
 
+def _problems(report: CoverageReport) -> list[SyncFinding]:
+    """Return the check's problems. A failed login is none if some keys were listed: the manifest lacks that user's."""
+    evidence = report.evidence
+    login_failures = set(map(str, evidence.failed_logins.values())) if evidence.keys is not None else set()
+    return [problem for problem in report.problems if problem.says not in login_failures]
+
+
+def _awaits_copy(report: CoverageReport) -> bool:
+    """Return whether a key may be on its way to an HSM, and nothing else is wrong that waiting would not end.
+
+    Audit logs are late, so the age of a key that was just made is often unknown.
+    """
+    ages = report.evidence.ages
+    old_references = {reference for reference, age in ages.items() if age.was_everywhere or age.is_overdue}
+    problems = _problems(report)
+    copying = [
+        problem
+        for problem in problems
+        if problem.kind is EvidenceKind.KEY and problem.cause in (COPYING, MISSING)
+        if old_references.isdisjoint(problem.references)
+    ]
+    return bool(copying) and all(problem in copying or only_needs_time(problem) for problem in problems)
+
+
 def _describe_obstacle(report: CoverageReport) -> str:
     """Return why a manifest cannot be based on the report; empty if it can.
 
     The obstacles are a problem that the sync check found, an HSM that is degraded or is being added or removed
     (`moving`), a listing with fewer keys than cloudhsm-cli announced (`total`), and a missing key count in CloudWatch.
-
-    A failed login is no obstacle, as long as some keys were listed: the manifest just lacks that user's keys.
     """
     evidence = report.evidence
-    login_failures = set(map(str, evidence.failed_logins.values())) if evidence.keys is not None else set()
-    for problem in report.problems:
-        if problem.says not in login_failures:
-            return problem.sentence
+    for problem in _problems(report):
+        return problem.sentence
     if inactive_hsms := (*evidence.degraded, *evidence.moving):
         return f"not ACTIVE: {', '.join(inactive_hsms)}"
     if evidence.keys is None or (evidence.total or 0) > len(evidence.keys):

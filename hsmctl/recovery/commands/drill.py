@@ -70,8 +70,9 @@ def drill(
 ) -> int:
     """Test a backup: restore it into a temporary cluster, compare keys and users, and delete that cluster.
 
-    The plan shows the cost first. The cluster itself is not changed, and no key is used. "hsmctl recovery manifest"
-    signs the manifest. Exit code 1: the test failed. 3: it could not compare.
+    The plan shows the cost first. The cluster itself is not changed, and no key is used. The backup is compared with a
+    manifest from "hsmctl recovery manifest", or else with the cluster as it is now. Exit code 1: the test failed. 3: it
+    could not compare.
     """
     from hsmctl.recovery.drills import DrillOptions, Drills
 
@@ -82,7 +83,7 @@ def drill(
             client=client,
             subnet=subnet,
             tags=parse_tags(tags),
-            asks_passwords=not options.dry_run,
+            reads_passwords=not options.dry_run,
         )
         return session.connection.use(Drills).plan_drill(_choose_backup(session, cluster, backup), drill_options)
 

@@ -7,6 +7,7 @@ region could take over.
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 import click
@@ -90,7 +91,7 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
     "hsmctl -c prod recovery manifest --sign 'pkcs11:token=audit;object=manifest' --out manifest.json",
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
-@click.option("--sign", "key", metavar="KEY", required=True, help="RSA-2048 key that signs: a PEM file or PKCS#11 URI.")
+@click.option("--sign", "key", metavar="KEY", required=True, help="Signing key, RSA or EC: a PEM file or PKCS#11 URI.")
 @click.option(
     "--out", "copy", metavar="FILE", type=OutputPath(MANIFEST_FILE, dir_okay=False), help="Also write it to this file."
 )
@@ -105,10 +106,10 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
 def manifest(session: Session, cluster: str | None, key: str, copy: Path | None, client: str | None) -> int:
     """Sign the list of a healthy cluster's keys and users, which a restore test compares a backup with.
 
-    `backup drill` needs a manifest from before the backup, to tell whether the restored cluster has everything. Sign a
-    new one after keys or users change. It is kept in the state folder and holds no secret. A cluster whose HSMs differ
-    is refused. It has the keys of every crypto user whose password is stored; exit code 6 if one of them could not
-    log in.
+    With a manifest from before the backup, `backup drill` also finds what the cluster has lost since. Sign a new one
+    after keys or users change. It is kept in the state folder and holds no secret. A key that is being copied is waited
+    for, and a cluster whose HSMs differ is refused. It has the keys of every crypto user whose password is stored; exit
+    code 6 if one of them could not log in.
     """
     from hsmctl.key.admin_login.signing_keys import SigningKeyOpener
     from hsmctl.recovery.manifests import Manifests
@@ -117,7 +118,8 @@ def manifest(session: Session, cluster: str | None, key: str, copy: Path | None,
     connection = session.connection
     selected_cluster = connection.account.cluster_or_only(cluster)
     prompt = Prompt(PromptKind.PASSPHRASE, key)
-    signing_key = connection.use(SigningKeyOpener).open(key, lambda: connection.logins.secret_for_change(prompt, None))
+    passphrase = partial(connection.logins.secret_for_change, prompt, None)
+    signing_key = connection.use(SigningKeyOpener).open(key, passphrase, for_hsm=False)
     signed, scope = connection.use(Manifests).sign(
         selected_cluster, signing_key, host=client, copy=copy, seconds=seconds_left()
     )

@@ -8,6 +8,11 @@ from dataclasses import dataclass, replace
 from hashlib import sha256
 from pathlib import Path
 
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
 from hsmctl.base.documents import TooManyValues, json_document
 from hsmctl.base.errors import Conflict, UsageError, file_errors
 from hsmctl.base.json_encoding import json_text
@@ -38,6 +43,13 @@ class SignedManifest:
         """Sign a manifest."""
         data = f"{json_text({'format': _FORMAT, 'manifest': manifest})}\n".encode()
         return cls(data, key.sign_document(data), key.public_key)
+
+    @classmethod
+    def with_one_time_key(cls, manifest: Manifest) -> SignedManifest:
+        """Sign a manifest with a new key, which is kept nowhere."""
+        key = ec.generate_private_key(ec.SECP256R1())
+        public_key = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
+        return cls.of(manifest, SigningKey(public_key, lambda digest: key.sign(digest, ec.ECDSA(Prehashed(SHA256())))))
 
     @classmethod
     def read(cls, file: Path, signer: Path | None) -> SignedManifest:

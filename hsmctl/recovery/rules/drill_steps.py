@@ -9,10 +9,14 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Step
 from hsmctl.status.rules.drill_leftovers import TEMPORARY
 
+TAKEN_SHA256 = "manifest_sha256"
+"""The result of the step that takes a manifest."""
+
 
 class DrillAction(StrEnum):
     """The actions that only drills have. The journal stores the values, so they must not change."""
 
+    TAKE_MANIFEST = "take-manifest"
     ADMIT_CLIENT = "admit-client"
     COMPARE_MANIFEST = "compare-manifest"
     UNCONFIGURE_CLIENT = "unconfigure-client"
@@ -57,10 +61,12 @@ class ComparisonInputs(Inputs):
     manifest: str
     """The path of the manifest file."""
     sha256: str
-    """The SHA-256 that the file had when its signature was verified."""
+    """The SHA-256 that the file had when its signature was verified; empty if the drill takes the manifest itself."""
     backup_at: str
     older: str
     """The id of the previous backup, to suggest if this one fails; empty if there is none."""
+    listed_by: tuple[str, ...] = ()
+    """The crypto users whose keys the manifest has; empty if that was not known when the plan was made."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

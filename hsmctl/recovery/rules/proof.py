@@ -108,7 +108,7 @@ def judge_manifest_age(cluster_id: str, newest: datetime | None, now: datetime, 
     """Check that a recent manifest exists; `newest` is the time of the latest, or None if there is none."""
     fix = Command("recovery manifest", cluster=cluster_id, options={"--sign": Blank("KEY")})
     if newest is None:
-        return RecoveryFinding("manifest", WARN, "none on this machine; a restore test needs one", fix)
+        return RecoveryFinding("manifest", WARN, "none on this machine; a full restore test needs one", fix)
     says = f"signed {age(now, newest)} ago"
     return RecoveryFinding("manifest", *((WARN, says, fix) if now - newest > max_age else (OK, says, "")))
 

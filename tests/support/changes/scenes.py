@@ -167,6 +167,11 @@ def restoring(folder: Path) -> World:
     return world
 
 
+def never_tested(folder: Path) -> World:
+    """It has no manifest."""
+    return DrillWorld(folder)
+
+
 def clones(folder: Path) -> World:
     world = World()
     cluster = Clones(world, folder).cluster
@@ -478,6 +483,7 @@ SCENES = (
     Scene(f"backup share {BACKUP} --with 444455556666"),
     Scene(f"backup unshare {BACKUP}", (f"backup share {BACKUP} --with 444455556666",)),
     Scene(f"backup drill {END}", world=restoring),
+    Scene(f"backup drill {END}", world=never_tested),
     Scene(f"recovery clean --confirm {TEMPORARY[-6:]}", (lost_restore_test,), restoring),
     Scene("client add app1", (no_rules, stale_host)),
     Scene("client remove app1"),
