@@ -93,8 +93,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 _KEY_COUNT_TIMEOUT = timedelta(minutes=10)
 """How long to wait for the first key count of a new HSM in CloudWatch."""
 _OWN_MANIFEST_NOTE = (
-    "without a signed manifest, the backup is compared with the cluster as it is now: "
-    "keys and users that are newer than the backup, or already lost, are not tested"
+    "with no manifest, the backup is compared with the cluster as it is now; "
+    "newer or already lost keys and users are not tested"
 )
 _UNRESTORABLE_NOTE = (
     "the backup is damaged, or AWS could not create an HSM in this AZ; test another backup to find out which"

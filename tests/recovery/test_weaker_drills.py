@@ -192,7 +192,8 @@ PROVES = {
     newer_manifest: KINDS,
     # It sees the key or user, although its manifest does not ask for it. Against the key's old value it fails.
     older_manifest: (Mismatch.MISSING, Mismatch.ATTRIBUTES, USER, NO_HSM),
-    no_manifest: (),
+    # It takes one itself, and sees the key or user as the failed test expected it.
+    no_manifest: (*Mismatch, USER, NO_HSM),
     fewer_users: (USER, NO_HSM),
     no_password: (),
     another_password: (),
