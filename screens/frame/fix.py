@@ -51,8 +51,19 @@ _TITLES: Mapping[str, str] = {
 """The label next to `f`, for the shell commands that the UI carries out without a form."""
 _COPY = "Copy the command"
 _SHOW = "Show the step"
-_SCREENS = {"hsm list": commands.CLUSTER, "timeline": commands.TIMELINE, "cluster init": commands.INITIALIZATION}
-"""The screens that take the place of shell commands without options."""
+_SCREENS = {
+    "cluster list": commands.FLEET,
+    "hsm list": commands.CLUSTER,
+    "key list": commands.KEY,
+    "user list": commands.USER,
+    "token list": commands.TOKENS,
+    "operation list": commands.OPERATION,
+    "kms store list": commands.KMS,
+    "timeline": commands.TIMELINE,
+}
+"""The screens that take the place of shell commands that list the same."""
+_SHOWN_ANYWAY = {"-o", "--sharing", "--crypto-user", "--on"}
+"""The options of those commands for which the screen needs no form."""
 _BLOCKED_WHILE_RUNNING = ("hsm ", "client ")
 """The prefixes of the lines that are refused while an operation runs on the cluster. Such a step still seems due while
 the operation is carrying it out."""
@@ -97,9 +108,10 @@ def _command_action(suggested: Command, title: str) -> FixAction:
         return FixAction("Add a client host", "client add")
     if suggested.verb == SET:
         return FixAction(title or "Change the setting")
-    screen = _SCREENS.get(" ".join(suggested.verb.split()[:2]))
-    if screen and not suggested.options:
-        return FixAction(title or f"Open {screen.title}", screen.name)
+    if suggested.verb.startswith("cluster init") and not suggested.options:
+        return FixAction(title or f"Open {commands.INITIALIZATION.title}", commands.INITIALIZATION.name)
+    if listing := listing_action(suggested, title):
+        return listing
     if suggested.verb == "status" and not suggested.options:
         return FixAction("Read again", commands.REFRESH.name)
     if suggested.verb == "client check" and suggested.arguments:
@@ -115,6 +127,14 @@ def _command_action(suggested: Command, title: str) -> FixAction:
         return FixAction(title or usual_title, shlex.join((command.name, *options)))
     argument = suggested.arguments[0] if command is commands.RESUME else _known_value(suggested, "--reason")
     return FixAction(usual_title, f"{command.name} {argument}".strip(), client=_known_value(suggested, "--client"))
+
+
+def listing_action(suggested: Command, title: str = "") -> FixAction | None:
+    """Return the action that opens the screen for what a shell command lists; None if there is no such screen."""
+    screen = _SCREENS.get(suggested.verb)
+    if screen is None or suggested.options.keys() - _SHOWN_ANYWAY:
+        return None
+    return FixAction(title or f"Open {screen.title}", f"{screen.name} {_known_value(suggested, '--on')}".strip())
 
 
 def step_action(fix: Fix) -> FixAction:

@@ -324,8 +324,15 @@ class _Review:
         return await call(partial(self.secrets.accept, answers))
 
     async def run_fix(self, fix: PlanFix, show: Callable[[Status], None]) -> None:
-        """Open the fix's form or plan on top of this one, and wait for the operation that it starts."""
+        """Open the fix's form or plan on top of this one, and wait for the operation that it starts.
+
+        A fix that is a screen closes the plan instead.
+        """
         screen = self._screen
+        if fix.command.noun:
+            screen.app.screen.dismiss(None)
+            screen.hsmctl_app.go(fix.command.name, screen.chosen_cluster)
+            return
         earlier_workers = set(screen.app.workers)
         if fix.command is RESUME:
             operation = await call(partial(self._session.connection.operations.find_open, fix.arguments))

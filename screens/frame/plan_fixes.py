@@ -1,7 +1,7 @@
 """Finds the fixes that can be run from a plan's confirmation window.
 
 If the UI can run the command in a failed check's fix on top of the window, through a form or by resuming an operation,
-it becomes a `PlanFix`.
+it becomes a `PlanFix`. So does a command that lists what a screen shows; that one closes the plan.
 """
 
 from collections.abc import Iterable
@@ -11,7 +11,7 @@ from hsmctl.base.command import Command, commands_in, parts_of
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.plan_summary import summarize_plan
 from hsmctl.key.rules.change_steps import DISABLE_INSTEAD, KeyAction
-from hsmctl.screens.frame.fix import command_title, form_line
+from hsmctl.screens.frame.fix import command_title, form_line, listing_action
 from hsmctl.screens.frame.unavailable_command import read_line, why_refused
 from hsmctl.screens.state.commands.command_list import RESUME
 from hsmctl.screens.state.commands.plan_offer import PlanFix, dismissal_in
@@ -61,9 +61,12 @@ def _runnable_fix(suggested: Command | None, screen: DataScreen, verb: str) -> P
         return None
     if suggested.repeats and suggested.verb == verb:  # by itself it is another change: it lacks what was typed
         return None
-    command, arguments = read_line(form_line(suggested), screen.commands, screen)
+    listing = None if "--on" in suggested.options else listing_action(suggested)
+    command, arguments = read_line(listing.line if listing else form_line(suggested), screen.commands, screen)
     if command is None or why_refused(command, screen):
         return None
+    if listing:
+        return None if command.name == screen.noun else PlanFix(listing.title, command, arguments, suggested)
     if not command.form and command is not RESUME:  # it would leave the plan for another screen
         return None
     title = "Check the keys" if suggested.verb == "sync check" else command_title(suggested)  # r is "check again"
