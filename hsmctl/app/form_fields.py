@@ -37,6 +37,8 @@ class Pick(NamedTuple):
     name: str = ""
     """What is shown in place of the value."""
     meaning: str = ""
+    excludes: frozenset[str] = frozenset()
+    """The other values that it cannot be picked with, in a field that takes several."""
 
     @property
     def title(self) -> str:

@@ -11,16 +11,15 @@ from urllib.parse import quote
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Layout, Pick, first
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context
 from hsmctl.base.text_format import pluralize
-from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.initialization.rules.up_steps import needs_activation, needs_signature
 from hsmctl.screens.forms.access import new_host_fields, takes_new_hosts
 from hsmctl.screens.forms.generated import generated_layout
 from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.forms.picks import host_picks, subnet_pick, zone_picks
+from hsmctl.screens.forms.picks import host_picks, zone_picks
+from hsmctl.screens.forms.subnets import subnets_field, with_conflict_remark
 from hsmctl.screens.state.background.file_lookups import FILES
 from hsmctl.screens.state.settings.typed_settings import CA_FILE, HOSTS
 from hsmctl.token.replicas import missing_setting
@@ -111,7 +110,7 @@ def _restore_layout(situation: FormSituation) -> Layout:
     if situation.cluster and backup_id in {getattr(row, "backup_id", "") for row in situation.rows}:
         original = situation.cluster
     suggested_name = _free_name(f"{original.name}-restored" if original and original.name else "restored", situation)
-    subnets = _subnets_field(situation, original)
+    subnets = subnets_field(situation, original)
 
     def layout(values: FieldValues) -> Form:
         meanings = {pick.value: pick.meaning for pick in form["backup"].picks}
@@ -130,7 +129,7 @@ def _restore_layout(situation: FormSituation) -> Layout:
             _number_field(form["hsms"], values, label="HSMs", suggested="2"),
             backup,
             *_host_fields(context, values),
-            subnets,
+            with_conflict_remark(subnets, values),
             *(replace(field, rare=True) for field in advanced),
         )
         introduction = "The new cluster gets the backup's users and keys, and needs a client host of its own."
@@ -186,7 +185,7 @@ def _create_or_finish_layout(situation: FormSituation) -> Layout:
     title = "Finish the cluster"
     introduction = "Does all that is still missing before applications can use the cluster."
     if existing is None:
-        subnets = _subnets_field(situation, None)
+        subnets = subnets_field(situation, None)
         title = "New cluster"
         introduction = "Creates, initializes and activates a cluster, and sets up its users and client hosts."
 
@@ -224,7 +223,7 @@ def _create_or_finish_layout(situation: FormSituation) -> Layout:
             name,
             _number_field(form["hsms"], values, label="HSMs", suggested="2"),
             mode.as_choice(_MODES),
-            subnets,
+            with_conflict_remark(subnets, values),
             *(
                 replace(field, hidden=field.hidden or not will_sign)
                 for field in _ca_fields(situation, authorities, values)
@@ -266,24 +265,6 @@ def _name_field(situation: FormSituation, values: FieldValues) -> Field:
     if other := _find_cluster(first(values, "name"), situation):
         remark = (Mark.ATTENTION, f"{other.cluster_id} has this name; no new cluster is created")
     return replace(situation.form["name"], help="The cluster's Name tag, such as orders.", remark=remark)
-
-
-def _subnets_field(situation: FormSituation, original: Cluster | None) -> Field:
-    """Return the field for subnets: folded if the context or the original cluster has them, else a list."""
-    field = replace(
-        situation.form["subnets"], setting="subnets", label="Subnets", help="One subnet in each AZ, all in one VPC."
-    )
-    if situation.connection.context.subnets:
-        return replace(field, rare=True, usual="those of the context")
-    if original:
-        return replace(field, rare=True, usual="those of the original")
-    try:
-        subnets = situation.connection.use(AwsClusterPlacement).subnets(["subnet-*"])  # a filter of EC2
-    except HsmctlError:
-        subnets = ()
-    by_vpc = sorted(subnets, key=lambda subnet: (subnet.vpc_id, subnet.zone))
-    picks = tuple(subnet_pick(subnet) for subnet in by_vpc)
-    return replace(field, picks=picks, required=bool(picks) and "backup" not in situation.typed)
 
 
 def _ca_tokens(situation: FormSituation) -> tuple[Pick, ...]:

@@ -12,7 +12,6 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import Context
 from hsmctl.base.text_format import age, pluralize
-from hsmctl.cluster.rules.creation_checks import ClusterSubnet
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.state.commands.command import ArgumentKind
 
@@ -114,12 +113,6 @@ def zone_picks(cluster: Cluster) -> tuple[Pick, ...]:
     """Return the AZs in which the cluster has a subnet, each with its number of HSMs."""
     hsms = cluster.hsms_by_zone()
     return tuple(Pick(zone, meaning=pluralize(len(hsms[zone]), "HSM")) for zone in sorted(cluster.subnets))
-
-
-def subnet_pick(subnet: ClusterSubnet) -> Pick:
-    """Return a subnet as a choice, described by its AZ, name, address range and VPC."""
-    facts = (subnet.zone, subnet.name, subnet.cidr, subnet.vpc_id)
-    return Pick(subnet.subnet_id, meaning=" · ".join(filter(None, facts)))
 
 
 def backup_picks(situation: FormSituation) -> tuple[Pick, ...]:

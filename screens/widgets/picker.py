@@ -186,9 +186,9 @@ class Picker(Input):
 
     @property
     def _remaining_picks(self) -> Sequence[Pick]:
-        """The suggestions that are not in the text already."""
+        """The suggestions that are not in the text already, and can be picked with those that are."""
         taken = self.value.split(" ")[:-1] if self.field.several else []
-        return [pick for pick in self.field.offered if pick.value not in taken]
+        return [pick for pick in self.field.offered if pick.value not in taken and pick.excludes.isdisjoint(taken)]
 
     def complete(self) -> bool:
         """Handle Tab, and return whether the text changed.
@@ -269,15 +269,14 @@ class Picker(Input):
         if self._takes_files:
             return _file_picks(word)
         lowercase_word = word.lower()
-        matches = [
-            pick for pick in self.field.offered if lowercase_word in f"{pick.value} {pick.name} {pick.meaning}".lower()
-        ]
+        picks = self._remaining_picks
+        matches = [pick for pick in picks if lowercase_word in f"{pick.value} {pick.name} {pick.meaning}".lower()]
         return sorted(matches, key=lambda pick: (pick.value != word, not pick.value.startswith(word)))
 
     def _completions(self, word: str) -> Sequence[str]:
         if self._takes_files:
             return paths(word)
-        return [pick.value for pick in self.field.offered if pick.value.startswith(word)]
+        return [pick.value for pick in self._remaining_picks if pick.value.startswith(word)]
 
 
 def _file_picks(typed: str) -> Sequence[Pick]:
