@@ -1,4 +1,4 @@
-"""The UI's forms for `user create` and `client add`."""
+"""The UI's forms for `user create`, `user change-password` and `client add`."""
 
 from dataclasses import replace
 
@@ -15,6 +15,7 @@ from hsmctl.screens.state.settings.typed_settings import ADDRESS
 _ROLES = (Pick("crypto-user", "Crypto user"), Pick("admin", "Admin"))
 _TYPED = "typed"
 """The choice for a password that is not generated, but typed or taken from the context."""
+_TYPE_IT = Pick(_TYPED, "Type it", "after the plan")
 _STORE_HELP = "A stored password is generated. A typed one is saved nowhere."
 _STORES = (
     Pick("secretsmanager", "Store it in Secrets Manager"),
@@ -25,61 +26,92 @@ _STORES = (
 
 
 def create_user(situation: FormSituation) -> Layout:
-    """Ask for the name, the role and where the password comes from.
-
-    The fields `store` and `place` exist only in the form. Together they give the command's `sink`, the place where a
-    generated password is saved, such as `ssm:/hsm/orders/app`.
-    """
+    """Ask for the name, the role and where the password comes from."""
     form = situation.form
-    context = situation.context
     users = {row.name: row for row in situation.rows if isinstance(row, HsmUser)}
-    cluster_name = "{cluster}"
-    if situation.cluster:
-        cluster_name = situation.cluster.name or situation.cluster.cluster_id
 
     def layout(values: FieldValues) -> Form:
         name = first(values, "name").lower()
-        usual_password = Pick(_TYPED, "Type it", "after the plan")
-        source = context.password_source(name)
-        if source and is_stored(source):
-            usual_password = Pick(_TYPED, "From the context", f"{source.kind}:{'/'.join(source.where)}")
-        store = first(values, "store") or _TYPED
-        default_locations = {
-            "secretsmanager": f"hsm/{cluster_name}/{name}",
-            "ssm": f"/hsm/{cluster_name}/{name}",
-            "file": f"{name or 'user'}.password",
-            "keyring": f"hsm-{cluster_name}/{name}",
-        }
-        location_field = Field(
-            name="place",
-            label="Save it as",
-            kind=FieldKind.FILE if store == "file" else FieldKind.TEXT,
-            help="If a password is there already, the user gets that one.",
-            suggested=default_locations.get(store, ""),
-            required=True,
-            hidden=store == _TYPED,
-        )
-        fixed: FieldValues = {}
-        if store != _TYPED:
-            fixed = {"sink": (f"{store}:{first(values, 'place')}",)}
-        store_field = Field(name="store", label="Password", help=_STORE_HELP, hidden="sink" in situation.typed)
+        usual_password = _TYPE_IT
+        if place := _stored_place(situation, name):
+            usual_password = Pick(_TYPED, "From the context", place)
+        password_fields, fixed = _password_fields(situation, name, usual_password, values)
         role_help = "A crypto user owns and uses keys. An admin manages users and cannot use keys."
         name_help = "1 to 31 letters, digits and underscores."
         fields = (
             replace(form["name"], picks=(), help=name_help, remark=_name_remark(name, users)),
             replace(form["role"], help=role_help).as_choice(_ROLES),
-            store_field.as_choice((usual_password, *_STORES)),
-            location_field,
+            *password_fields,
             *_cluster_field(situation),
-            replace(form["admin"], label="Log in as", rare=True),
-            replace(form["admin_key"], rare=True),
-            replace(form["bundle"], rare=True, usual="only if a quorum must approve"),
-            form["passphrase_file"],
-            form["client"],
+            *_admin_fields(form),
         )
         return replace(form, help="Creates the user on every HSM.", fields=fields, fixed=fixed)
 
     return layout
+
+
+def change_password(situation: FormSituation) -> Layout:
+    """Ask where the new password comes from, as for a new user."""
+    form = situation.form
+
+    def layout(values: FieldValues) -> Form:
+        name = first({**values, **situation.filled}, "name").lower()
+        usual_password = _TYPE_IT
+        if place := _stored_place(situation, name):
+            usual_password = Pick(_TYPED, "As in the context", place)
+        password_fields, fixed = _password_fields(situation, name, usual_password, values)
+        name_fields = () if "name" in situation.filled else (form["name"],)
+        fields = (*name_fields, *password_fields, *_cluster_field(situation), *_admin_fields(form))
+        return replace(form, help="Sets the password on every HSM.", fields=fields, fixed=fixed)
+
+    return layout
+
+
+def _admin_fields(form: Form) -> tuple[Field, ...]:
+    """Return the folded fields about the admin who logs in."""
+    return (
+        replace(form["admin"], label="Log in as", rare=True),
+        replace(form["admin_key"], rare=True),
+        replace(form["bundle"], rare=True, usual="only if a quorum must approve"),
+        form["passphrase_file"],
+        form["client"],
+    )
+
+
+def _stored_place(situation: FormSituation, name: str) -> str:
+    """Return where the context keeps a user's password; empty if it is typed."""
+    source = situation.context.password_source(name)
+    return f"{source.kind}:{'/'.join(source.where)}" if source and is_stored(source) else ""
+
+
+def _password_fields(
+    situation: FormSituation, name: str, usual_password: Pick, values: FieldValues
+) -> tuple[tuple[Field, Field], FieldValues]:
+    """Return the fields `store` and `place`, and the command's `sink` that they give, such as `ssm:/hsm/orders/app`."""
+    cluster_name = "{cluster}"
+    if situation.cluster:
+        cluster_name = situation.cluster.name or situation.cluster.cluster_id
+    store = first(values, "store") or _TYPED
+    default_locations = {
+        "secretsmanager": f"hsm/{cluster_name}/{name}",
+        "ssm": f"/hsm/{cluster_name}/{name}",
+        "file": f"{name or 'user'}.password",
+        "keyring": f"hsm-{cluster_name}/{name}",
+    }
+    location_field = Field(
+        name="place",
+        label="Save it as",
+        kind=FieldKind.FILE if store == "file" else FieldKind.TEXT,
+        help="If a password is there already, the user gets that one.",
+        suggested=default_locations.get(store, ""),
+        required=True,
+        hidden=store == _TYPED,
+    )
+    fixed: FieldValues = {}
+    if store != _TYPED:
+        fixed = {"sink": (f"{store}:{first(values, 'place')}",)}
+    store_field = Field(name="store", label="Password", help=_STORE_HELP, hidden="sink" in situation.typed)
+    return (store_field.as_choice((usual_password, *_STORES)), location_field), fixed
 
 
 def _name_remark(name: str, users: dict[str, HsmUser]) -> tuple[Mark, str] | None:

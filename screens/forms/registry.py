@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from hsmctl.app.form_fields import Layout
-from hsmctl.screens.forms.access import add_client, create_user
+from hsmctl.screens.forms.access import add_client, change_password, create_user
 from hsmctl.screens.forms.admin_access import with_admin_fields
 from hsmctl.screens.forms.cluster import add_hsm, cluster_up
 from hsmctl.screens.forms.compare import compare
@@ -55,6 +55,7 @@ JOBS: Mapping[tuple[str, ...], Job] = {
     ("recovery", "manifest"): sign_manifest,
     ("sync", "diff"): compare,
     ("sync", "dismiss"): dismiss,
+    ("user", "change-password"): change_password,
     ("user", "create"): create_user,
 }
 

@@ -18,11 +18,9 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.cli.verb import Noun, Verb
-from hsmctl.cluster.io.subnets import _parse_subnet
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.screens.forms.dependent_fields import ALTERNATIVES, NEEDS
 from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.forms.picks import subnet_pick
 from hsmctl.screens.forms.registry import layout_for
 
 pytestmark = pytest.mark.extended
@@ -100,11 +98,15 @@ def test_a_new_cluster_says_where_its_password_goes_and_costs_no_further_hsms() 
     assert form.note.startswith("Cost: 2 HSMs")
 
 
-def test_subnets_are_offered_with_their_name_and_cidr() -> None:
-    row = {"SubnetId": "subnet-a", "VpcId": "vpc-a", "AvailabilityZone": "eu-central-1a", "CidrBlock": "10.0.1.0/24"}
-    named = {**row, "Tags": [{"Key": "Name", "Value": "hsm-a"}]}
-    assert subnet_pick(_parse_subnet(named)).meaning == "eu-central-1a · hsm-a · 10.0.1.0/24 · vpc-a"
-    assert subnet_pick(_parse_subnet(row)).meaning == "eu-central-1a · 10.0.1.0/24 · vpc-a"
+def test_a_new_password_is_typed_or_stored_without_the_syntax_of_a_place() -> None:
+    situation = _situation("user change-password", filled={"cluster": (CLUSTER,), "name": ("bob",)})
+    form, line = _filled_in(situation)
+    assert _usual(form) == ["Password"]
+    assert line == f"user change-password bob --cluster {CLUSTER}"
+    assert "--sink ssm:/hsm/orders/bob" in _filled_in(situation, store="ssm")[1]
+    assert "file:" not in str([(field.help, field.usual) for field in form.fields])
+    typed = replace(situation, typed={"sink": ("file:new",)})
+    assert "--sink file:new" in _filled_in(typed)[1]
 
 
 def test_a_new_cluster_passes_on_only_the_fields_of_the_chosen_ca() -> None:

@@ -126,3 +126,15 @@ async def _type_passwords(stage) -> None:
     for field in stage.app.screen.query(Input):
         field.value = "correct horse"
     await stage.pilot.press("ctrl+j")
+
+
+@pytest.mark.parametrize("size", [(80, 24), (120, 40)])
+async def test_a_changed_password_can_be_stored_by_a_choice(size, tmp_path: Path) -> None:
+    async with staged(World().hsmctl(folder=tmp_path), size) as stage:
+        stage.app.session.arming.arm()
+        await stage.press("u")
+        await stage.settle()
+        await stage.enter("password")
+        await stage.sees("Change password", "Store it in Secrets Manager")
+        await stage.pilot.press("right")
+        await stage.sees_line("Save it as", "hsm/lab/")
