@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from support.screens.first_start import first_start, profile_environ
 from support.world import World
-from textual.widgets import Select
+from textual.widgets import Input, Select
 
 from hsmctl.aws.errors import IamDenial
 from hsmctl.base.aws_profiles import describe_profiles
@@ -67,3 +67,17 @@ async def test_a_denied_region_leads_back_to_the_choice_and_is_not_saved(tmp_pat
         await stage.pilot.press("ctrl+j")
         await stage.sees("region forbidden", "Save and connect")
     assert not (tmp_path / "new/config.toml").exists()
+
+
+async def test_enter_leads_through_every_field(tmp_path: Path) -> None:
+    async with first_start(tmp_path, World()) as stage:
+        await stage.pilot.press("down", "enter")
+        await stage.sees("1 cluster found")
+        assert stage.app.focused is stage.app.screen.query_one(Select)
+        await stage.pilot.press("enter")
+        await stage.sees("ca-west-1")
+        await stage.pilot.press("enter")  # keeps the profile's region
+        await stage.until(lambda: isinstance(stage.app.focused, Input), "the name")
+        await stage.sees_line("Region", "eu-central-1")
+        await stage.pilot.press("enter")
+        await stage.sees("Where is the password of")

@@ -18,6 +18,7 @@ from textual.content import Content
 from textual.events import Key
 from textual.message import Message
 from textual.widgets import Button, Input, Select, Static
+from textual.widgets._select import SelectOverlay
 
 from hsmctl.app.setup.dialog import Answers
 from hsmctl.aws.partition import known_regions
@@ -89,6 +90,14 @@ class ChoiceList(Choice):
         """Select the next option (1) or the previous one (-1), wrapping around."""
         values = [option.value for option in self.options]
         self.choose(values[(values.index(self.value) + by) % len(values)])
+
+
+class _Dropdown(Select[str]):
+    """A drop-down list that reports a choice as `ChoiceList` does, even if the value stays the same."""
+
+    @on(SelectOverlay.UpdateSelection)
+    def _report_choice(self) -> None:
+        self.post_message(ChoiceList.Taken())
 
 
 class AwsPanel(Panel):
@@ -199,10 +208,7 @@ class AwsPanel(Panel):
 
     @on(ChoiceList.Taken)
     def _next_field(self) -> None:
-        if self._region.selection:
-            self.screen.set_focus(self._name_input)
-        else:
-            self.screen.set_focus(self._region)
+        self.app.call_later(self.screen.focus_next)  # after a drop-down list has taken the focus back
 
     @on(Choice.Chosen)
     @on(Select.Changed, "#profile")
@@ -392,7 +398,7 @@ def _dropdown(names: Mapping[str, str], value: str | None) -> Select[str]:
         (Text(printable(name)), option_value) for option_value, name in names.items()
     ]  # typing finds Text, but not Content
     first = Select.NULL if value is None else value
-    return Select(options, prompt="Choose", value=first, allow_blank=value is None, compact=True)
+    return _Dropdown(options, prompt="Choose", value=first, allow_blank=value is None, compact=True)
 
 
 def _context_name(profile: str) -> str:
