@@ -37,7 +37,7 @@ def run(
         regions: The regions to show together; empty for each context's own.
         words: The screen to open and its argument, as they are typed after `:` in the UI.
     """
-    theme, ascii_only = _detect_terminal()
+    theme, ascii_only = _detect_terminal(command)
 
     from hsmctl.screens.signals import drop_pending_output
     from hsmctl.screens.widgets.password_window import password_asker
@@ -106,7 +106,7 @@ def welcome(command: Session, ui: Ui) -> int | None:
     Raises UsageError if `ui` names an unknown theme. An exception that ended the app is raised again after the terminal
     is restored.
     """
-    theme, ascii_only = _detect_terminal()
+    theme, ascii_only = _detect_terminal(command)
 
     from hsmctl.screens.first_start import FirstStartApp
     from hsmctl.screens.signals import drop_pending_output
@@ -123,13 +123,15 @@ def welcome(command: Session, ui: Ui) -> int | None:
     return None
 
 
-def _detect_terminal() -> tuple[str, bool]:
+def _detect_terminal(command: Session) -> tuple[str, bool]:
     """Return the theme that this terminal needs (empty for the default), and whether it has only ASCII.
 
     This function imports Textual, so it sets Textual's frame rate first.
     """
     # The repaint after a key press then waits 8 ms at most instead of 17. Textual reads this on import.
     os.environ.setdefault("TEXTUAL_FPS", "120")
+    if not command.out.colour:  # --no-color
+        os.environ["NO_COLOR"] = "1"
 
     from rich.console import Console
 

@@ -5,6 +5,7 @@ the right screen. It also decides how the app ends after a bug or a lost termina
 parts of Textual's `App`.
 """
 
+import os
 from annotationlib import Format
 from functools import partial
 from inspect import signature
@@ -17,7 +18,7 @@ from textual.app import App, ScreenStackError
 from textual.css.query import NoMatches
 from textual.dom import DOMNode, NoScreen
 from textual.events import Event, Key, MouseEvent, Paste
-from textual.filter import LineFilter
+from textual.filter import LineFilter, Monochrome, NoColor
 from textual.notifications import Notify
 from textual.screen import Screen
 from textual.worker import WorkerFailed, active_worker
@@ -27,7 +28,7 @@ from hsmctl.screens.widgets.glyph import AsciiFilter
 from hsmctl.screens.widgets.key_queue import KeyQueue
 from hsmctl.screens.widgets.notification import TimelyNotification
 from hsmctl.screens.widgets.palette import Palette
-from hsmctl.screens.widgets.theme import DARK, THEMES, mixed_colours
+from hsmctl.screens.widgets.theme import DARK, TERMINAL_COLOURS, THEMES, mixed_colours
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 # Textual counts the parameters of each handler and callback. That would evaluate their annotations, and crash on a name
 # that only the type checker imports.
 vars(_callback)["signature"] = partial(signature, annotation_format=Format.FORWARDREF)
+_NO_COLOUR = NoColor()
 
 
 class BaseApp[Result](App[Result]):
@@ -49,8 +51,14 @@ class BaseApp[Result](App[Result]):
     it."""
 
     def __init__(self, theme: str, *, ascii_only: bool) -> None:
-        """Set up the app. An unknown theme is replaced by the default; `ascii_only` replaces non-ASCII symbols."""
+        """Set up the app. An unknown theme is replaced by the default; `ascii_only` replaces non-ASCII symbols.
+
+        With NO_COLOR, the theme is the one that leaves the terminal its own background.
+        """
         super().__init__()
+        self.no_color = bool(os.environ.get("NO_COLOR"))
+        if self.no_color:
+            theme = TERMINAL_COLOURS
         self.key_queue = KeyQueue(self, self._deliver)
         self._ascii_filter = AsciiFilter(enabled=ascii_only)
         for own_theme in THEMES:
@@ -135,8 +143,13 @@ class BaseApp[Result](App[Result]):
             super().refresh_css(animate)
 
     def get_line_filters(self) -> list[LineFilter]:
-        """Return the filters for all lines on their way to the terminal."""
-        filters = list(super().get_line_filters())
+        """Return the filters for all lines on their way to the terminal.
+
+        For NO_COLOR, Textual would turn colours into greys, which still paints a background.
+        """
+        filters = [each for each in super().get_line_filters() if not isinstance(each, Monochrome | NoColor)]
+        if self.no_color:
+            filters.append(_NO_COLOUR)
         if self._ascii_filter.enabled:
             filters.append(self._ascii_filter)
         return filters

@@ -62,6 +62,8 @@ CONTRAST = Theme(
     variables={"row-cursor": "#002f6a", "muted": "#d8d8d8", "line": "#a0a0a0"},
 )
 THEMES = (DARK, LIGHT, CONTRAST)
+TERMINAL_COLOURS = "ansi-dark"
+"""The theme of Textual that uses only the terminal's own 16 colours and background."""
 
 _MIXED = {
     "muted": ("foreground", 0.72, "ansi_bright_black"),
@@ -82,7 +84,7 @@ def default_theme(colours: str | None) -> str:
         colours: The terminal's colour system as Rich names it.
     """
     if colours in (None, "standard", "windows"):
-        return "ansi-dark"
+        return TERMINAL_COLOURS
     return ""
 
 

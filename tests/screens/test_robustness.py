@@ -57,3 +57,17 @@ async def test_a_signal_ends_the_session_in_good_order(number: signal.Signals) -
         signal.alarm(0)
         for each, handler in handlers.items():
             signal.signal(each, handler)
+
+
+@pytest.mark.parametrize("size", [(80, 24), (120, 40)])
+async def test_no_color_leaves_the_terminal_its_own_colours(monkeypatch: pytest.MonkeyPatch, size) -> None:
+    monkeypatch.setenv("NO_COLOR", "1")
+    async with staged(World().hsmctl(), size, theme="hsmctl") as stage:
+        stage.app.session.arming.arm()
+        for key, shown in (("1", "Capacity"), ("3", "db-kek"), ("plus", "Generate key")):
+            await stage.pilot.press(key)
+            await stage.sees(shown)
+            drawn = stage.app.screen._compositor.render_update(full=True, screen_stack=stage.app._background_screens)
+            styles = {segment.style for line in drawn.strips for strip in line for segment in strip if segment.style}
+            assert all(colour.is_default for style in styles for colour in (style.color, style.bgcolor) if colour)
+            assert any(style.reverse for style in styles)
