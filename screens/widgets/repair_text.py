@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.tinted import tinted
@@ -69,7 +70,7 @@ def alternative_text(step: NextStep) -> str:
     """Return a step that can be taken instead of the due one. A dismissal keeps its condition."""
     if is_dismissal(step):
         return f"Instead: {step.sentence.removesuffix('.')}: " + step.command
-    return f"Instead: {' '.join(step.lines)}"
+    return f"Instead: {capital(' '.join(step.lines).removeprefix('Or '))}"
 
 
 def finished_repair_lines(repair: FinishedRepair, room: Size) -> list[Spans]:

@@ -266,7 +266,7 @@ async def test_a_long_result_is_wrapped_and_not_cut(size) -> None:
     async with opened(world, world.context, size) as stage:
         await stage.press("s", "c")
         await stage.settle()
-        (row,) = (row for row in stage.app.current_screen.table.rows.items if row.name == "Connection: app1")
+        (row,) = (row for row in stage.app.current_screen.table.rows.items if row.name == "Client app1")
         lines = stage.text.splitlines()
         first = next(number for number, line in enumerate(lines) if row.name in line)
         shown = " ".join(line.split("│")[1] for line in lines[first : first + 4] if "│" in line)

@@ -57,7 +57,7 @@ def typing_step(connection: Connection, evidence: ClusterEvidence, required: Req
     ]
     if not owners:
         return None
-    title = "Or type the password, which a scheduled check cannot"
+    title = "Or type the password, in checks that you start yourself"
     unasked_owners = [owner for owner in owners if not _are_asked_for(connection, cluster_id, [owner])]
     if not unasked_owners:
         return NextStep(StepAction.CHECK, title, "", _asking_check(cluster_id), due=True)

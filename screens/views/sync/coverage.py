@@ -14,6 +14,7 @@ from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
+from hsmctl.sync.rules.checking.required_keys import NOT_LISTED
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
@@ -24,9 +25,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     SyncFinding,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 
 _METRICS = {KEY_METRIC: "Key counts", USER_METRIC: "User counts"}
+_UNREAD = {EvidenceLevel.CONTROL: "Counts", EvidenceLevel.HOST: "Client host", EvidenceLevel.LOGIN: "Key listing"}
+"""What a finding is about that is named after the level of evidence which could not be read."""
 _RESULT_BY_CAUSE = {
+    NOT_LISTED: "incomplete",
     "missing": "not on every HSM",
     "lost": "not on every HSM",
     "half deleted": "deleted on some HSMs",
@@ -84,12 +89,14 @@ COLUMNS: tuple[TableColumn[Compared], ...] = (
 
 
 def finding_row(finding: SyncFinding) -> Compared:
-    """Return the row of a finding."""
+    """Return the row of a finding, named after what it is about."""
     name = _METRICS.get(finding.name, finding.name)
     if finding.kind is EvidenceKind.USER:
         name = f"User {name}"
-    elif finding.kind is EvidenceKind.CONNECTION:
-        name = f"Connection: {name}"
+    elif finding.kind is EvidenceKind.CONNECTION and finding.name == finding.source:
+        name = _UNREAD[finding.source]
+    elif finding.kind is EvidenceKind.CONNECTION and finding.source is EvidenceLevel.HOST:
+        name = f"Client {name}"
     result = _RESULT_BY_CAUSE.get(finding.cause, finding.says)
     return Compared(finding.severity.mark, name, result, finding.kind, finding)
 

@@ -6,12 +6,13 @@ from itertools import groupby
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
+from hsmctl.screens.views.sync.coverage import finding_row
 from hsmctl.screens.widgets.column import align_left_and_right, wrap_text
 from hsmctl.screens.widgets.detail import fact_lines, heading, in_columns
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tinted import tinted
 from hsmctl.state.rules.past_check import PASSING_VERDICTS, PastCheck
-from hsmctl.sync.rules.evidence.cluster_evidence import Clue, ClueSource, SyncFinding
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, ClueSource, EvidenceKind, SyncFinding
 from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.verdict import check_mark
 
@@ -26,7 +27,7 @@ def finding_lines(finding: SyncFinding, room: Size) -> list[Spans]:
     """Return a finding's facts, evidence and conclusion. With less room, more is left out; the conclusion stays."""
     source = ClueSource.CLOUDWATCH if finding.source is EvidenceLevel.CONTROL else ClueSource.CLI
     sentence = finding.says[:1].upper() + finding.says[1:]
-    clues = finding.clues or (Clue(f"{finding.kind.capitalize()} {finding.name}", sentence, source),)
+    clues = finding.clues or (Clue(_subject(finding), sentence, source),)
     mark = finding.severity.mark
     since = ""
     if finding.since:
@@ -124,3 +125,9 @@ def past_lines(past: Sequence[PastCheck], room: Size) -> Iterator[Spans]:
             (word, TextRole.PLAIN),
             (since, TextRole.MUTED),
         )
+
+
+def _subject(finding: SyncFinding) -> str:
+    """Return what a finding is about, as its row names it."""
+    name = finding_row(finding).name
+    return f"Key {name}" if finding.kind is EvidenceKind.KEY else name

@@ -71,6 +71,7 @@ from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.sync.rules.advice.repair_checklist import Repair, checklist_of_steps
 from hsmctl.sync.rules.checking.request import EACH_HSM, LAB_NODE
+from hsmctl.sync.rules.checking.required_keys import NOT_LISTED
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceKind, NextStep, StepAction, SyncFinding
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
 from hsmctl.sync.rules.replicas.comparison_findings import row_finding
@@ -605,9 +606,8 @@ class SyncScreen(ClusterOrTokenScreen):
             matching_problems = [
                 problem for problem in same_name if problem.discriminator == finding.identity
             ] or same_name
-            is_symptom = finding.kind is EvidenceKind.CONNECTION and all(
-                problem.follows_from for problem in matching_problems
-            )
+            is_of_connection = finding.kind is EvidenceKind.CONNECTION and finding.cause != NOT_LISTED
+            is_symptom = is_of_connection and all(problem.follows_from for problem in matching_problems)
             if is_symptom and (steps := _steps_of_worst(problems)):
                 return caution, steps
             if matching_problems:

@@ -28,6 +28,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
 
 _WHOLE_REPAIRS = ("hsm replace", "operation resume")
+_UNTITLED = {"": "Next step", "config set": "Change the settings"}
 
 
 class RepairRow(NamedTuple):
@@ -215,7 +216,9 @@ def _with_only_due_row(repair: Repair) -> Repair:
 
 
 def _row_of(step: NextStep) -> RepairRow:
-    return RepairRow(step.title or "Next step", step.done)
+    """Return a step's row. One without a title is named after its command."""
+    verb = _verb(step)
+    return RepairRow(step.title or _UNTITLED.get(verb, f"Run {verb}"), step.done)
 
 
 def _verb(step: NextStep) -> str:

@@ -35,7 +35,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.levels import EvidenceLevel
 from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
-from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedUser
+from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedReason, UnlistedUser
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.verdict import SyncVerdict
 
@@ -170,7 +170,16 @@ def _gap_steps(scope: KeyScope | None, required: RequiredUsers) -> tuple[NextSte
     accept = accept_command([other.user for other in users], required.section)
     accept_step = NextStep(StepAction.REPAIR, "Accept a comparison by count", _LIMIT_OF_COUNTS, accept, due=True)
     first_user = next((other for other in users if other.user in required.named), users[0])
-    if fix := Fix.from_hint(first_user.fix):
+    fix = Fix.from_hint(first_user.fix)
+    command = fix.shell_line
+    if (
+        first_user.reason is UnlistedReason.NO_PASSWORD
+        and isinstance(command, Command)
+        and command.verb == "config set"
+    ):
+        title = f"Say where the password of {first_user.user} is stored"
+        return NextStep(StepAction.REPAIR, title, "", command, due=True), accept_step
+    if fix:
         return NextStep(StepAction.REPAIR, "", fix.says, fix.command, due=True), accept_step
     return (accept_step,)
 
