@@ -63,7 +63,7 @@ _TITLES: Mapping[str, str] = {
     "backup release": "Let a backup expire",
     "backup restore": "Undelete backup",
     "client add": "Add client host",
-    "client install-ca": "Install the CA on a client host",
+    "client install-ca": "Install the CA",
     "cluster capacity": "Capacity",
     "cluster init csr": "Get the cluster's CSR",
     "cluster init run": "Initialize cluster",

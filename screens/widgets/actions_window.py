@@ -40,7 +40,7 @@ def _description_cell(offer: Offer) -> Spans:
 
 
 _COLUMNS: tuple[TableColumn[Offer], ...] = (
-    TableColumn(heading=(), text=lambda offer: " ".join(offer.keys), role=TextRole.KEY, width=5),
+    TableColumn(heading=(), text=lambda offer: " ".join(offer.keys), role=TextRole.KEY, width=1, grows=True),
     TableColumn(heading=(), text=lambda offer: offer.command.title, draw=_title_cell, width=10, grows=True),
     TableColumn(heading=(), text=lambda offer: offer.command.help, draw=_description_cell, width=20, fills=True),
     TableColumn(

@@ -15,6 +15,8 @@ from hsmctl.screens.widgets.glyph import FILLED, Span, Spans, TextRole
 
 _ID = r" *[a-z]+-[0-9a-z]{8,17}"
 """Matches an AWS resource id. Such an id is shortened so that its distinctive end stays."""
+_ID_CELL = re.compile(rf"\W*(?:{_ID}|[0-9a-f-]{{36}})")
+"""Matches a cell that has an AWS resource id or the id of a KMS key, after any sign."""
 _SHORTEST_ID = 8
 """Width below which a shortened id says nothing."""
 _LONGEST_WORD = 24
@@ -108,6 +110,16 @@ def align_left_and_right(left: Spans, right: Spans, width: int) -> Spans:
     return left
 
 
+def wrap_beside(left: Spans, right: Spans, width: int) -> list[Spans]:
+    """Return `left`, wrapped, with `right` at the end of its last line, or below if it does not fit there."""
+    lines = list(wrap_spans(left, width))
+    if not right:
+        return lines
+    if sum(cell_len(text) for text, _ in (*lines[-1], *right)) >= width:
+        lines.append(())
+    return [*lines[:-1], align_left_and_right(lines[-1], right, width)]
+
+
 def wrap_text(text: str, width: int) -> list[str]:
     """Wrap between words, and keep an option with its value. What is longer than a line breaks after a comma."""
     width = max(_SHORTEST_LINE, width)
@@ -128,7 +140,7 @@ def wrap_spans(spans: Spans, width: int, most: int | None = None) -> Iterator[Sp
     text = last_text.lstrip()
     indent = last_text.removesuffix(text)
     margin = sum(cell_len(lead_text) for lead_text, _ in lead) + len(indent)
-    room = max(_LONGEST_WORD, width - margin)
+    room = max(min(_LONGEST_WORD, width), width - margin)
     lines = wrap_text(text, room) or [""]
     if most and len(lines) > most:
         lines[most - 1 :] = [wrap_text(lines[most - 1], room - 2)[0] + " …"]
@@ -236,7 +248,10 @@ class ColumnLayout[Item](NamedTuple):
 
 
 def lay_out[Item](columns: Sequence[TableColumn[Item]], items: Sequence[Item], width: int) -> ColumnLayout[Item]:
-    """Lay out the columns in a line of this width. The first character is reserved for marks."""
+    """Lay out the columns in a line of this width. The first character is reserved for marks.
+
+    Ids get their room before other texts, because a cut one cannot be typed.
+    """
     room = width - 1
     min_widths = [column.width for column in columns]
     sample = items[:: max(1, len(items) // _MAX_MEASURED_ROWS)]
@@ -244,7 +259,8 @@ def lay_out[Item](columns: Sequence[TableColumn[Item]], items: Sequence[Item], w
     gaps = len(columns) - 1
     is_roomy = sum(wanted_widths) + _WIDE_GAP * gaps <= room
     gap = _WIDE_GAP if is_roomy else _TIGHT_GAP
-    widths = share_room(min_widths, wanted_widths, room - gap * gaps)
+    id_widths = [_id_width(column, sample) for column in columns]
+    widths = share_room(share_room(min_widths, id_widths, room - gap * gaps), wanted_widths, room - gap * gaps)
     spare = max(0, room - 1 - gap * gaps - sum(widths))
     for index, column in enumerate(columns):
         if column.fills:
@@ -267,6 +283,14 @@ def share_room(least: Sequence[int], wanted: Sequence[int], room: int) -> list[i
         widths[index] += extra
         spare -= extra
     return widths
+
+
+def _id_width(column: TableColumn[Any], sample: Sequence[Any]) -> int:
+    """Return the width with which a column that grows cuts no cell that is an id."""
+    if not column.grows:
+        return column.width
+    cells = ("".join(text for text, _ in column.spans(item)) for item in sample)
+    return max((column.width, *(cell_len(cell) for cell in cells if _ID_CELL.fullmatch(cell))))
 
 
 def _wanted_width(column: TableColumn[Any], items: Sequence[Any], sample: Sequence[Any]) -> int:

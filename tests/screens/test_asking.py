@@ -16,6 +16,7 @@ from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.cluster.hsm_actions import remove_steps
 from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.state.background.asking import NotAsked, allow_asking
 from hsmctl.screens.state.background.background_threads import call
@@ -510,3 +511,16 @@ async def test_an_earlier_check_without_a_password_is_no_fault_of_the_network(tm
         context = stage.app.session.connection.context
     async with staged(world.hsmctl(context, folder=tmp_path), start_on="overview", every=NEVER) as stage:
         assert list(map(screen_of, stage.app.sessions.problems)) == ["sync"]
+
+
+async def test_a_running_operation_does_not_hide_why_checks_have_stopped(tmp_path):
+    async with open_ui(tmp_path) as (stage, world):
+        await check(stage)
+        drop_password(stage)
+        interval_passes(stage.app, world)
+        await stage.sees(STOPPED)
+        session = stage.app.session
+        cluster = world.plane.held[CLUSTER]
+        plan = session.connection.plan("hsm", "remove an HSM", cluster, remove_steps(cluster, cluster.hsms[:1], (), {}))
+        session._set_fleet(session.fleet._replace(runs=(RunningChange(plan=plan, began=world.clock.now()),)))
+        await stage.sees("Remove an HSM", STOPPED)

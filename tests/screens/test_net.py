@@ -319,3 +319,4 @@ async def test_a_fault_of_the_client_is_shown_although_its_path_is_open() -> Non
         await stage.sees_line("Cause", "app1 is configured for 10.9.9.9")
         await stage.sees_line("Next", "hsmctl client configure app1")
         await stage.sees_line("Client", "× has a fault")
+        await stage.sees("f Configure client")

@@ -130,7 +130,7 @@ class FleetPanels:
             title_note = "   none"
         lines: list[Spans] = [((f" {title}", TextRole.HEADING), (title_note, TextRole.MUTED))]
         if len(self.clusters) > 1:
-            names = [shorten(cluster_name(row.cluster), 16) + " " for row in visible_rows]
+            names = [shorten(cluster_name(row.cluster), len(row.cluster.cluster_id)) + " " for row in visible_rows]
         else:
             names = [""] * len(visible_rows)
         margin = max(map(len, names), default=0)

@@ -66,7 +66,7 @@ from hsmctl.screens.state.verdicts.signs import (
 )
 from hsmctl.screens.views.key.details import key_lines, lint_fix
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.column import TableColumn, align_left_and_right
+from hsmctl.screens.widgets.column import TableColumn, wrap_beside
 from hsmctl.screens.widgets.facts import section, status_line
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.table import RowProperties, Table
@@ -92,7 +92,7 @@ ACCEPT = UiCommand(name="accept", help="accept the advice on this key, with a re
 MARK = UiCommand(name="mark", help="mark or unmark the selected key, and go to the next", key="space")
 MARK_ALL = UiCommand(name="mark_all", help="mark all keys shown, or unmark them", key="asterisk,m")
 EXPORT = _key_command("export", "save a public key or certificate, or wrap a secret key", changes=False, key="E")
-WRAP = _key_command("wrap", "export this key, encrypted (wrapped) with another key")
+WRAP = _key_command("wrap", "export this key, encrypted with another key")
 SIGN = _key_command("sign", "sign a file with this key", changes=False)
 VERIFY = _key_command("verify", "verify a signature with this key", changes=False)
 KEYS = (
@@ -868,7 +868,7 @@ class KeyScreen(ClusterOrTokenScreen):
         scope = (SPACE, (self._scope(listing).line, TextRole.MUTED))
         if is_asking and (progress := self._reports_activity.slowest):
             scope = (SPACE, (f"cloudhsm-cli has {progress.with_estimate}", TextRole.MUTED))
-        return [*verdict_lines(*verdict, width), align_left_and_right(scope, tally, width) if tally else scope]
+        return [*verdict_lines(*verdict, width), *wrap_beside(scope, tally, width)]
 
     def _token_passed_text(self) -> str:
         says = "All passed the rules for keys"

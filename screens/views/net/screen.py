@@ -66,7 +66,7 @@ from hsmctl.status.rules.client_faults import client_faults
 from hsmctl.status.rules.client_findings import last_probes
 from hsmctl.status.rules.problem import Cause, Problem
 
-_PITCHES = (18, 14, 12, 3, 2)
+_PITCHES = (18, 16, 14, 12, 3, 2)
 """The possible widths of an HSM's cell, widest first. If none fits, the width is 1."""
 _MIN_PITCH_FOR_NAMES = 12
 """From this width on, a column has the HSM's id and a word beside each sign."""
@@ -89,7 +89,7 @@ def client_columns(
     if len({(pair.port, pair.family) for pair in reachability.pairs}) > 1:
         ports.append(port)
     # The width that is left for each HSM, after the other columns and the gaps between them.
-    room = (width - client_width - _LINK_WIDTH - (_PORT_WIDTH + 2) * len(ports) - 4 - 2 * len(groups)) // len(
+    room = (width - client_width - _LINK_WIDTH - (_PORT_WIDTH + 2) * len(ports) - 3 - len(groups)) // len(
         reachability.hsms
     )
     pitch = next((pitch for pitch in _PITCHES if pitch <= room), 1)
@@ -114,7 +114,7 @@ def _zone_column(
 ) -> TableColumn[PathsOfClient]:
     """Return the column for the HSMs of one zone."""
     width = pitch * len(hsms)
-    ids = "".join(f" {shorten(hsm, pitch - 2)}".ljust(pitch) for hsm in hsms)
+    ids = "".join(f" {shorten(hsm, pitch - 1)}".ljust(pitch) for hsm in hsms)
     if width > 5:
         title = f" AZ {zone[-2:]}"
     else:
@@ -288,8 +288,8 @@ class NetScreen(ClusterBaseScreen):
             commands.append(FIX._replace(label="copy fix"))
         elif pair and pair.primary and is_repair(pair.primary):
             commands.append(FIX)
-        elif self.selected_fix:
-            commands.append(FIX._replace(label="next step"))
+        elif fix := self.selected_fix:
+            commands.append(FIX if step_action(fix).line else FIX._replace(label="next step"))
         commands += [PROBE, NEXT_HSM]
         if not self.has_class("-narrow"):
             commands.append(SHELL)
