@@ -16,7 +16,7 @@ from hsmctl.screens.widgets.password_fields import PasswordFields
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import Frame, Window, button_row
 
-_ABOUT = "Type each one twice, and keep it safe. Nothing has been changed or bought yet."
+_ABOUT = "Type each one twice, and keep it safe. Nothing has been changed or billed yet."
 
 
 class NewPasswordWindow(Window[dict[SecretQuestion, Secret] | None]):

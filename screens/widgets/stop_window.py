@@ -131,6 +131,6 @@ def _effect_lines(effects: StopEffects) -> Iterator[Spans]:
     elif effects.is_ordering:
         yield (("It is ordering an HSM, which may be billed even if you stop now.", TextRole.STRONG),)
     elif not effects.error:
-        yield (("So far it has bought nothing.", TextRole.PLAIN),)
+        yield (("So far it has created nothing that is billed.", TextRole.PLAIN),)
     for thing in effects.billed:
         yield ((f"  {thing}", TextRole.PLAIN),)

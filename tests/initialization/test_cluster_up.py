@@ -262,7 +262,7 @@ def test_status_goes_on_after_the_pause_as_it_began(region: EmptyRegion, tmp_pat
     options = ("--sink", "ssm:/other/admin", "--skip-identity", "untrusted")
     paused = region.run(*UP, *options, "--trust-anchor", f"{tmp_path}/ca.pem", "--csr-out", f"{tmp_path}/orders.csr")
     assert "+1.60 USD" in paused.err
-    assert "a second plan buys 2 more HSMs" in paused.err
+    assert "a second plan adds 2 more HSMs" in paused.err
     (cluster,) = region.plane.held.values()
     (pause,) = region.hsmctl().operations.all()
     command = continuation_command(cluster, [pause])

@@ -116,13 +116,13 @@ def test_the_printed_steps_lose_no_last_copy(scene):
 def test_a_repair_names_the_hsm_that_has_joined_since_the_fault_was_seen(scene):
     repair_plan(scene, lacks_key)
     scene.run("sync check orders")
-    assert "the repair buys no HSM, because" in repair_plan(scene, add_elsewhere)
+    assert "the repair adds no HSM, because" in repair_plan(scene, add_elsewhere)
 
 
 @pytest.mark.extended
 def test_a_repair_names_the_spare_beside_a_degraded_hsm(scene):
     add_elsewhere(scene)
-    assert "the repair buys no HSM, because" in repair_plan(scene, is_degraded)
+    assert "the repair adds no HSM, because" in repair_plan(scene, is_degraded)
 
 
 def test_the_hsm_of_a_killed_replacement_is_not_taken_for_one_from_elsewhere(tmp_path):

@@ -185,7 +185,7 @@ def test_the_first_hint_names_another_zone_whose_hsm_the_repair_then_uses(code):
 def test_an_invalid_request_gives_up_a_zone_at_once():
     with playing("plain", is_dead) as scene:
         scene.cloud.order_errors = [INVALID_REQUEST] * 2
-        assert f"to buy it in {ZONES[1]} instead" in repair(scene).err
+        assert f"to add it in {ZONES[1]} instead" in repair(scene).err
 
 
 def test_a_success_in_between_makes_the_next_failure_a_first_one():

@@ -201,7 +201,7 @@ def test_the_bought_hsm_is_too_many_once_the_failed_one_is_back(is_repair):
         scene.cluster.set_dead(scene.faulty, is_dead=False)
         scene.cloud.timeline.sleep(HOUR)
         status = scene.run("status orders")
-        assert f"it was bought for {scene.faulty}, which is healthy now" in status.out
+        assert f"it was added for {scene.faulty}, which is healthy now" in status.out
         transcript = follow(scene, status)
         assert states(scene) == [HsmState.ACTIVE] * 3, transcript
 
@@ -215,7 +215,7 @@ def test_an_addition_that_is_resumed_too_late_is_too_many(minutes):
         scene.cloud.timeline.sleep(minutes * MINUTE)
         scene.change(f"operation resume {next(iter(scene.cloud.open_operations))}")
         scene.cloud.timeline.sleep(HOUR)
-        assert f"one HSM too many, and is billed: it was bought for {scene.faulty}" in scene.run("status orders").out
+        assert f"one HSM too many, and is billed: it was added for {scene.faulty}" in scene.run("status orders").out
 
 
 def test_a_replacement_that_fails_after_its_repair_has_ended_is_repaired_like_any_hsm():
@@ -251,7 +251,7 @@ def test_hsms_that_were_added_for_a_missing_key_are_too_many_once_aws_has_copied
         assert "too many" not in scene.run("status orders -o json").out
         let_aws_copy_key(scene)
         status = scene.run("status orders")
-        assert "one HSM too many, and is billed: it was bought while keys differed" in status.out
+        assert "one HSM too many, and is billed: it was added while keys differed" in status.out
         transcript = follow(scene, status)
         assert states(scene) == [HsmState.ACTIVE] * 3, transcript
 
@@ -406,7 +406,7 @@ def test_an_az_that_refuses_is_no_dead_end():
         scene.cloud.refusing_zones = {ZONES[0]}
         ran = scene.change(scene.repair_line)
         assert "trying again" in ran.err
-        assert f"to buy it in {ZONES[1]} instead" in ran.err
+        assert f"to add it in {ZONES[1]} instead" in ran.err
         transcript = follow(scene, ran)
         assert scene.faulty not in scene.cluster.hsms, transcript
         assert states(scene) == [HsmState.ACTIVE] * 3, transcript

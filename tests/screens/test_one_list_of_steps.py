@@ -168,7 +168,9 @@ async def test_a_repair_that_is_stopped_in_its_wait_is_started_again(monkeypatch
             while await held.is_held(stage):
                 if held.step.action == ClusterAction.WAIT_KEY_COPY:
                     await stage.pilot.press("ctrl+x")
-                    await stage.sees("stay blocked by the hold", "bought nothing", "start the change again")
+                    await stage.sees(
+                        "stay blocked by the hold", "created nothing that is billed", "start the change again"
+                    )
                     await stage.pilot.press("ctrl+j")
                 held.go_on()
             await stage.sees("Stopped: ", "start the change again")

@@ -83,7 +83,7 @@ _NUMBERS = (
         _Number(f"Clusters {word}", f"sum({_CLUSTER_LEVELS} == bool {level})", colour)
         for level, (word, colour) in _LEVELS.items()
     ),
-    _Number("Clusters silent", f"sum({_SILENT})", _UNKNOWN),
+    _Number("Clusters not reporting", f"sum({_SILENT})", _UNKNOWN),
     _Number("Exporters down", f"sum({_EXPORTERS_UP} == bool 0) or 0 * group(hsmctl_place_read)", "red"),
     _Number("Not read", f"sum({_PLACES_READ} == bool 0)", _UNKNOWN),
     _Number("Oldest data", _DATA_AGE, "orange", STALE_SECONDS, "s"),

@@ -32,10 +32,10 @@ def judge_extra_hsms(facts: Facts) -> Iterator[Problem]:
 
 def _why_bought(left_over: LeftOver) -> str:
     if left_over.is_for_keys:
-        return "it was bought while keys differed"
+        return "it was added while keys differed"
     if left_over.is_faulty_hsm_back:
-        return f"it was bought for {left_over.faulty_id}, which is healthy now"
-    return f"it was bought for {left_over.faulty_id}, whose place {left_over.successor.hsm_id} has taken"
+        return f"it was added for {left_over.faulty_id}, which is healthy now"
+    return f"it was added for {left_over.faulty_id}, whose place {left_over.successor.hsm_id} has taken"
 
 
 def _problem(hsm: Hsm, why: str, steps: Steps, facts: Facts) -> Problem:
