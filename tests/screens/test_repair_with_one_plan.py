@@ -3,9 +3,12 @@
 from contextlib import asynccontextmanager
 
 import pytest
-from support.model.faulty_hsm import is_dead, lacks_key, with_fault
+from support.model.faulty_hsm import SETTINGS, FaultyScene, is_dead, lacks_key, with_fault
 from support.model.judge import Change
+from support.model.walk import walking
 from support.screens.stage import NEVER, staged
+
+from hsmctl.sync.repairing.waiting_repairs import WaitingRepairs
 
 pytestmark = pytest.mark.extended
 
@@ -47,3 +50,33 @@ async def test_one_plan_restores_the_service_and_keeps_a_dead_hsm(setting):
         assert len(scene.cloud.purchases) == 1
         assert not scene.cloud.open_operations
         assert "▲ 1 warning" in scene.run("status orders").out
+
+
+async def test_a_repair_that_waits_in_another_process_is_not_offered_again():
+    """Such a repair is not in the journal yet."""
+    with with_fault(lacks_key, "plain") as scene:
+        scene.run("sync check orders")
+        machine = scene.machine
+        connection = machine.hsmctl(machine.context, folder=machine.folder)
+        async with staged(connection, (120, 40), start_on="overview", every=NEVER) as stage:
+            await stage.sees(f"f Replace {scene.faulty}")
+            with connection.use(WaitingRepairs).marked(scene.cluster.cluster_id):
+                await stage.app.session.read_unfinished()
+                await stage.sees("A repair is waiting for AWS to copy the key")
+                assert "f Replace" not in stage.text
+            await stage.app.session.read_unfinished()
+            await stage.sees(f"f Replace {scene.faulty}")
+
+
+def test_a_repair_is_marked_while_it_waits_for_the_copy():
+    with walking(SETTINGS["plain"]) as walk:
+        scene = FaultyScene(walk)
+        lacks_key(scene)
+        scene.run("sync check orders")
+        machine = scene.machine
+        repairs = machine.hsmctl(machine.context, folder=machine.folder).use(WaitingRepairs)
+        seen = []
+        scene.cloud.timeline.later(120, lambda: seen.append(repairs.is_waiting(scene.cluster.cluster_id)))
+        scene.change(f"{scene.repair_line} --wait-for-copy 10m")
+        assert seen == [True]
+        assert not repairs.is_waiting(scene.cluster.cluster_id)

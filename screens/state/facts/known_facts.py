@@ -25,7 +25,7 @@ from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.screens.state.facts.watched_hsms import WatchedHsms
 from hsmctl.screens.state.facts.watched_links import WatchedLinks
-from hsmctl.screens.state.facts.watched_repairs import WatchedRepairs, with_running_plan
+from hsmctl.screens.state.facts.watched_repairs import WatchedRepairs, with_running_plan, with_waiting_repair
 from hsmctl.status.rules.causes import adjust_for_repairs
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster, with_reported_failures
@@ -70,6 +70,8 @@ class KnownFacts:
         """By cluster id: what ran while the clusters were listed. An earlier status cannot explain them."""
         self.planned_at: datetime | None = None
         """When that listing began."""
+        self.waiting_repairs: frozenset[str] = frozenset()
+        """The ids of the clusters whose repair waits for a key's copy, and is not in the journal yet."""
         self.repairs = WatchedRepairs()
         self.links = WatchedLinks()
         self.hsms = WatchedHsms()
@@ -178,6 +180,8 @@ class KnownFacts:
                 problems.append(replace(problem, remedy=_NOT_YET_KNOWN))
             elif problem.cause is Cause.HELD and not is_journal_read:
                 problems.append(replace(problem, remedy=_NOT_KNOWN))
+            elif cluster.cluster_id in self.waiting_repairs and not changes:
+                problems.append(with_waiting_repair(problem))
             else:
                 problems.append(with_running_plan(problem, changes))
         return adjust_for_repairs(problems, now, is_checking=cluster.cluster_id in fleet.step_checks)

@@ -28,6 +28,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 _HSM_CHANGES = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM, ClusterAction.FINISH_REPAIR)
 _AFTER_CHANGE = Fix(says="The next step is due when the running change has ended.")
 _WAIT_FOR_CHANGE = RepairRow("Wait until the running change has ended", is_done=False)
+_WAIT_FOR_COPY = RepairRow("A repair is waiting for AWS to copy the key", is_done=False)
 
 
 def with_running_plan(problem: Problem, changes: Sequence[RunningChange]) -> Problem:
@@ -49,6 +50,14 @@ def with_running_plan(problem: Problem, changes: Sequence[RunningChange]) -> Pro
     if repair.due.action is StepAction.HOLD:
         return problem
     return _with_running_rows(problem, replace(repair, rows=(_WAIT_FOR_CHANGE,), current=0))
+
+
+def with_waiting_repair(problem: Problem) -> Problem:
+    """Return the problem without a step of its own, if a repair that waits in another process will solve it."""
+    repair = problem.remedy.repair
+    if repair is None or not (repair.is_of_keys or problem.cause is Cause.HELD):
+        return problem
+    return _with_running_rows(problem, replace(repair, rows=(_WAIT_FOR_COPY,), current=0))
 
 
 def _is_repair_of(problem: Problem, repair: Repair, run: RunningChange) -> bool:

@@ -52,6 +52,7 @@ from hsmctl.screens.state.session.status_reads import (
     read_unfinished_work,
     running_elsewhere,
     split_off_deleted,
+    waiting_repairs,
 )
 from hsmctl.screens.state.settings.followed_settings import FollowedSettings
 from hsmctl.screens.state.words.shell_commands import for_shell
@@ -399,6 +400,8 @@ class ContextSession:
         operations = await call(
             partial(running_elsewhere, self.connection, examined.running, fleet.account, fleet.region)
         )
+        earlier_waiting = self._facts.waiting_repairs
+        self._facts.waiting_repairs = await call(partial(waiting_repairs, self.connection, self._cluster_ids()))
         earlier_progress = [(run.operation_id, run.done) for run in self._runs_elsewhere]
         self._runs_elsewhere = tuple(
             self._with_cluster_name(change_from_journal(operation, clock.now())) for operation in operations
@@ -406,7 +409,8 @@ class ContextSession:
         self._elsewhere_until = clock.monotonic() + _ELSEWHERE_SECONDS
         finished_ids = examined.finished_ids - {run.operation_id for run in self.fleet.runs}
         progress = [(run.operation_id, run.done) for run in self._runs_elsewhere]
-        if finished_ids != self.fleet.finished_elsewhere or progress != earlier_progress:
+        has_moved = (progress, self._facts.waiting_repairs) != (earlier_progress, earlier_waiting)
+        if finished_ids != self.fleet.finished_elsewhere or has_moved:
             self._set_fleet(self.fleet._replace(finished_elsewhere=finished_ids))
 
     def _with_cluster_name(self, run: RunningChange) -> RunningChange:

@@ -5,7 +5,7 @@ service only then, so that the UI's first frame does not wait for the imports.
 """
 
 import os
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -131,6 +131,13 @@ def running_elsewhere(
         and operation.plan.region in ("", region)
         and (connection.operations.running_elsewhere(operation) or _runs_in_other_local_process(connection, operation))
     ]
+
+
+def waiting_repairs(connection: Connection, cluster_ids: Collection[str]) -> frozenset[str]:
+    """Return those of the clusters whose repair waits for a key's copy in a process of this machine."""
+    from hsmctl.sync.repairing.waiting_repairs import WaitingRepairs
+
+    return frozenset(filter(connection.use(WaitingRepairs).is_waiting, cluster_ids))
 
 
 def _runs_in_other_local_process(connection: Connection, operation: Operation) -> bool:
