@@ -255,11 +255,12 @@ def lay_out[Item](columns: Sequence[TableColumn[Item]], items: Sequence[Item], w
     room = width - 1
     min_widths = [column.width for column in columns]
     sample = items[:: max(1, len(items) // _MAX_MEASURED_ROWS)]
-    wanted_widths = [_wanted_width(column, items, sample) for column in columns]
+    measured = [_wanted_widths(column, items, sample) for column in columns]
+    id_widths = [id_width for id_width, _ in measured]
+    wanted_widths = [wanted for _, wanted in measured]
     gaps = len(columns) - 1
     is_roomy = sum(wanted_widths) + _WIDE_GAP * gaps <= room
     gap = _WIDE_GAP if is_roomy else _TIGHT_GAP
-    id_widths = [_id_width(column, sample) for column in columns]
     widths = share_room(share_room(min_widths, id_widths, room - gap * gaps), wanted_widths, room - gap * gaps)
     spare = max(0, room - 1 - gap * gaps - sum(widths))
     for index, column in enumerate(columns):
@@ -285,19 +286,12 @@ def share_room(least: Sequence[int], wanted: Sequence[int], room: int) -> list[i
     return widths
 
 
-def _id_width(column: TableColumn[Any], sample: Sequence[Any]) -> int:
-    """Return the width with which a column that grows cuts no cell that is an id."""
+def _wanted_widths(column: TableColumn[Any], items: Sequence[Any], sample: Sequence[Any]) -> tuple[int, int]:
+    """Return the widths that a column asks for: if it grows, that of its longest id, and of its longest cell."""
     if not column.grows:
-        return column.width
-    cells = ("".join(text for text, _ in column.spans(item)) for item in sample)
-    return max((column.width, *(cell_len(cell) for cell in cells if _ID_CELL.fullmatch(cell))))
-
-
-def _wanted_width(column: TableColumn[Any], items: Sequence[Any], sample: Sequence[Any]) -> int:
-    """Return the width that a column asks for: if it grows, that of its longest cell."""
-    if not column.grows:
-        return column.width
+        return column.width, column.width
     if column.measures_all:
         sample = list(dict(zip(map(column.text, items), items, strict=True)).values())
-    cells = (sum(cell_len(printable(text)) for text, _ in column.spans(item)) for item in sample)
-    return max(column.width, *(cell_len(head) for head in column.heading), max(cells, default=0))
+    cells = ["".join(printable(text) for text, _ in column.spans(item)) for item in sample]
+    id_width = max((column.width, *map(cell_len, filter(_ID_CELL.fullmatch, cells))))
+    return id_width, max((column.width, *map(cell_len, (*column.heading, *cells))))
