@@ -70,4 +70,4 @@ async def test_no_color_leaves_the_terminal_its_own_colours(monkeypatch: pytest.
             drawn = stage.app.screen._compositor.render_update(full=True, screen_stack=stage.app._background_screens)
             styles = {segment.style for line in drawn.strips for strip in line for segment in strip if segment.style}
             assert all(colour.is_default for style in styles for colour in (style.color, style.bgcolor) if colour)
-            assert any(style.reverse for style in styles)
+            assert any(style.reverse for style in styles)  # a verdict, or the cursor
