@@ -88,7 +88,7 @@ def test_the_tour_shows_the_four_main_jobs(demo):
     assert ran.returncode == 0, ran.stdout
     assert "is ACTIVE with 3 HSMs" in ran.stdout
     assert "release is missing" in ran.stdout
-    assert "Done: replace" in ran.stdout
+    assert "Done: Replace" in ran.stdout
     assert "next: aws directconnect" in ran.stdout
     assert "the signature is valid" in ran.stdout
     assert "No differences found" in ran.stdout.splitlines()[-1]

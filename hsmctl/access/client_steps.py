@@ -29,7 +29,7 @@ from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
-from hsmctl.change.rules.plan import LONGEST_HEADING, PLAN_AGAIN, Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
@@ -105,7 +105,8 @@ def switch_step(host: str, component: Component, old_id: str, cluster_id: str, a
     path = _path_for_plan(host, component.path)
     edit = EditAddresses(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses), replaces=old_id)
     return edit.step(
-        f"replace {old_id} with {cluster_id} and {' '.join(addresses)} in {path}", short=f"replace {old_id} in {path}"
+        f"replace {old_id} with {cluster_id} and {' '.join(addresses)} in {path}",
+        short=f"switch {path} to {cluster_id}",
     )
 
 
@@ -235,7 +236,7 @@ def _path_for_plan(host: str, path: str) -> str:
 def _configure_tool_step(host: str, component: str, *options: str) -> Step:
     says = f"configure-{component} {' '.join(options)}"
     flags = [option for option in options if option.startswith("-")]
-    short = f"configure-{component} {' '.join(flags)} …" if len(f"{host}: {says}") > LONGEST_HEADING else ""
+    short = f"configure-{component} {' '.join(flags)} …"
     return RunConfigureTool(host=host, component=component, options=options).step(says, short=short)
 
 

@@ -36,7 +36,7 @@ from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import LONGEST_HEADING, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import ClusterAddresses
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.host_problems import HostProblems
@@ -652,7 +652,7 @@ def _update_step(names: Sequence[str], leaving_ids: tuple[str, ...]) -> Step:
     update = UpdateClients(hosts=json.dumps(names), leaving=leaving_ids)
     says = f"write the addresses of {which} to {', '.join(names)}"
     counted = f"write the addresses of {which} to {pluralize(len(names), 'client host')}"
-    return update.step(says, short=counted if len(says) > LONGEST_HEADING else "")
+    return update.step(says, short=counted)
 
 
 def _cannot_update_checks(hosts: _ClassifiedHosts) -> Iterator[Precondition]:

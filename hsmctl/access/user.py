@@ -726,8 +726,8 @@ def _replicate_step(access: AdminAccess, name: str, role: Role) -> Step:
     It uses the current password, because another one would differ from that on the other HSMs.
     """
     creation = CreateUser(access=access, user=CreationInputs(name=name, role=role, current="yes"))
-    step = creation.step(f"create {name} on the HSMs that lack it")
-    return step.with_details(", and set its current password there")
+    says = f"create {name} on the HSMs that lack it, and set its current password there"
+    return creation.step(says, short=f"add {name} where it is missing, with its current password")
 
 
 def _delete_steps(access: AdminAccess, user: HsmUser) -> Sequence[Step]:

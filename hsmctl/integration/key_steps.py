@@ -336,7 +336,9 @@ class KeyPlanner:
         issuing = IssueCertificate(key=key.label, subject=subject, days=days)
         if source.ca_key:
             issuing = replace(issuing, ca_key=source.ca_key, ca_token=source.ca_token, ca_certificate=ca_pem)
-        return issuing.step(says, short=f"issue a {'' if source.ca_key else 'self-signed '}certificate for {key.label}")
+        return issuing.step(
+            says, short=f"issue a {'' if source.ca_key else 'self-signed '}certificate for {key.label}, for {days} days"
+        )
 
     def _installed_certificate(self, key: ServiceKey) -> ServiceCertificate | None:
         """Return the certificate that a new one succeeds."""

@@ -37,7 +37,7 @@ def test_hosts_that_are_set_up_for_the_cluster() -> None:
         [
             f"✓ 2 clients configured for {CLUSTER}",
             "Key operations are possible on app1, app2",
-            f"no sync check in the last 24 h; run hsmctl sync check {CLUSTER}",
+            "no sync check in the last 24 h; run hsmctl sync check lab",
         ],
     )
     wide = hsmctl(world(), "client", "check", "app1", "-o", "wide").out
@@ -121,8 +121,8 @@ def test_the_client_is_tried() -> None:
     ran = hsmctl(made, "client", "check", "app1")
     assert ran.code == ExitCode.NO
     assert "cannot connect: HSM is disconnected" in ran.out
-    assert f"   next: hsmctl net probe {CLUSTER} --client app1" in ran.out
-    assert f"net probe {CLUSTER} --client app1" in hsmctl(made, "client", "check", "app1", "--cluster", CLUSTER).out
+    assert "   next: hsmctl net probe lab --client app1" in ran.out
+    assert "net probe lab --client app1" in hsmctl(made, "client", "check", "app1", "--cluster", CLUSTER).out
     made.clients.mode = 0o666
     assert "   next: fix the other errors of cli first" in hsmctl(made, "client", "check", "app1").out
     made.clients.components = ("pkcs11",)
@@ -158,7 +158,7 @@ def test_a_client_certificate_is_configured_after_the_addresses(tmp_path: Path) 
     made = world()
     made.clients.certificates["app1"] = certificates.root("client", NOW).pem
     words = ("client", "configure", "app1", "--client-cert", "/c", "--client-key")
-    ran = hsmctl(made, *words, "/k", folder=tmp_path)
+    ran = hsmctl(made, *words, "/k", "-o", "wide", folder=tmp_path)
     assert (ran.code, made.clients.shown) == (ExitCode.OK, {"app1": "/c"})
     assert ran.err.index("configure-cli -a") < ran.err.index("configure-cli --client-cert-hsm-tls-file /c")
     assert hsmctl(made, *words, "/sealed", folder=tmp_path).code == ExitCode.CONFLICT
@@ -223,7 +223,7 @@ def test_a_host_of_another_cluster_is_not_given_these_addresses(tmp_path):
     assert hsmctl(made, "client", "fix", "app1", "--cluster", CLUSTER, folder=tmp_path).code == ExitCode.CONFLICT
     assert hsmctl(made, "client", "configure", "--all", "--cluster", CLUSTER, folder=tmp_path).code == ExitCode.CONFLICT
     switch = hsmctl(made, "client", "configure", "app1", "--cluster", CLUSTER, "--dry-run", folder=tmp_path)
-    assert f"replace cluster-zzzzzzzzzzz with {CLUSTER}" in switch.out
+    assert f"switch /etc/cli.cfg to {CLUSTER}" in switch.out
     assert "app1 serves cluster-zzzzzzzzzzz now" in switch.out
 
 
@@ -273,4 +273,4 @@ def test_another_fault_of_cloudhsm_cli_is_not_taken_for_a_missing_address():
     made = world()
     made.clients.retry = "off"
     made.consoles.cluster.connected.pop()
-    assert f"next: hsmctl net probe {CLUSTER} --client app1" in hsmctl(made, "client", "check", "app1").out
+    assert "next: hsmctl net probe lab --client app1" in hsmctl(made, "client", "check", "app1").out

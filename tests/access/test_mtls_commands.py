@@ -45,7 +45,7 @@ def test_the_plan_of_enforcing_names_the_way_back_and_is_confirmed(tmp_path: Pat
     ran = hsmctl(ready(), "mtls", "enforce", *WAIVED, folder=tmp_path)
 
     assert ran.code == ExitCode.USAGE
-    assert "require a client certificate (can be undone only with mtls release)" in ran.err
+    assert "require a client certificate\n▲ Step 1 can be undone only with mtls release" in ran.err
     assert "cannot be undone" not in ran.err
 
 

@@ -4,7 +4,6 @@ import os
 import re
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from support.access.approval_files import write_key
@@ -17,8 +16,8 @@ from hsmctl.access.password_proofs import SETTING_ACTIONS
 from hsmctl.access.proof_result import PASSWORD_TEST
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Secret, Source, SourceKind
-from hsmctl.screens.frame.plan_change import _notify_result
 from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.words.change_notice import notice_of_run
 
 RIGHT = "the right one"
 WRONG = "the rihgt one"
@@ -147,11 +146,9 @@ def test_a_script_pipes_the_current_password_once(operator, scene):
 def test_the_ui_says_what_was_not_tested(operator, scene, says):
     operator.play(scene)
     operation = operator.operation
-    notices = []
-    app = SimpleNamespace(notify=lambda text, title, **_: notices.append(f"{title}\n{text}"))
     at = operation.started_at
-    _notify_result(app, RunningChange(plan=operation.plan, began=at, ended=at, results=operation.found))
-    assert says in notices[0]
+    notice = notice_of_run(RunningChange(plan=operation.plan, began=at, ended=at, results=operation.found))
+    assert says in " ".join((notice.verdict, *notice.lines))
 
 
 def test_the_advice_mends_a_password_that_differs_between_hsms(operator):

@@ -71,9 +71,9 @@ def test_the_password_is_in_no_journal_and_no_output(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("trouble", "hint"),
     [
-        ("disconnected", f"hsmctl net probe {CLUSTER} --client app1"),
+        ("disconnected", "hsmctl net probe lab --client app1"),
         ("stale", "hsmctl client configure app1"),
-        ("joining", f"wait: hsmctl hsm list {CLUSTER}"),
+        ("joining", "wait: hsmctl hsm list lab"),
     ],
 )
 def test_nothing_is_written_while_an_hsm_would_miss_it(trouble: str, hint: str, tmp_path: Path) -> None:
@@ -144,7 +144,7 @@ def test_a_missing_user_is_replicated_and_nothing_else_is(tmp_path: Path) -> Non
     del world.consoles.cluster.users[HSMS[2]]["crypto_user"]
     ran = hsmctl(world, *words, folder=tmp_path)
     assert ran.code == ExitCode.OK
-    assert "set its current password" in ran.err
+    assert "with its current password" in ran.err
     assert (held(world, "crypto_user"), world.consoles.cluster.users[HSMS[0]]) == (list(HSMS), before)
 
 

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from support.command_run import hsmctl
-from support.world import CLUSTER, HSMS, World
+from support.world import HSMS, World
 
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 
@@ -18,7 +18,7 @@ def test_a_healthy_cluster() -> None:
         "✓  crypto_user  crypto-user               no      full",
         "Read from app1, which is connected to 3 of 3 ACTIVE HSMs",
         "Skipped keys, quorum values and trust anchors",
-        f"no sync check in the last 24 h; run hsmctl sync check {CLUSTER}",
+        "no sync check in the last 24 h; run hsmctl sync check lab",
     ]
 
 

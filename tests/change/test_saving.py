@@ -137,7 +137,7 @@ def test_a_file_that_is_lost_meanwhile_leaves_no_operation_open(region: EmptyReg
     ran = run(region, *CREATE, "--save")
     assert ran.code == 6
     assert "config set passwords.bob" in ran.err
-    assert region.journal.written[-1]["kind"] == "operation-finished"
+    assert [record["kind"] for record in region.journal.written[-2:]] == ["operation-finished", "operation-fell-short"]
     assert not (region.folder / "config.toml").exists()
 
 

@@ -21,9 +21,9 @@ def test_a_dry_run_prints_the_plan_and_changes_nothing(tmp_path: Path) -> None:
     ran = hsmctl(world, "hsm", "add", "--zone", ZONES[0], "--dry-run", folder=tmp_path)
 
     assert (ran.code, ran.err) == (ExitCode.OK, "")
-    assert ran.out.splitlines()[0] == f"add 1 HSM to {CLUSTER} (lab)"
+    assert ran.out.splitlines()[0] == f"add 1 HSM to {CLUSTER} (lab) · 3 → 4 HSMs · about 6 min"
     assert "1 create an HSM in eu-central-1a" in ran.out
-    assert "eu-central-1a (usually 6 min)" in ran.out
+    assert "eu-central-1a  6 min" in ran.out
     assert (world.journal.written, len(world.plane.held[CLUSTER].hsms)) == ([], 3)
     data = hsmctl(world, "hsm", "add", "--dry-run", "-o", "json", folder=tmp_path).document["data"]
     assert "cloudhsm:CreateHsm" in data["permissions"]
@@ -42,8 +42,8 @@ def test_a_change_ends_with_the_next_command(tmp_path: Path) -> None:
     world = World()
     lines = hsmctl(world, "hsm", "add", "--region", REGION, folder=tmp_path).out.splitlines()
 
-    assert lines[0] == f"✓ Done: add 1 HSM to {CLUSTER}"
-    assert lines[-1] == f"next: hsmctl status {CLUSTER} --region {REGION}"
+    assert lines[0] == "✓ Done: Add 1 HSM to lab"
+    assert lines[-1] == f"next: hsmctl status lab --region {REGION}"
     assert hsmctl(world, *lines[-1].split()[2:], folder=tmp_path).err == ""
 
 

@@ -28,7 +28,7 @@ class Row:
     size: int
 
 
-ROWS = [Row("hsm-aaaaaaaaaaaaaaaaaaaaaaaa", 5), Row("hsm-b", 12_345)]
+ROWS = [Row("key-aaaaaaaaaaaaaaaaaaaaaaaa", 5), Row("hsm-b", 12_345)]
 COLUMNS: tuple[Column[Row], ...] = (
     Column(title="NAME", cell=lambda row: row.name, shrinks=True),
     Column(title="SIZE", cell=lambda row: f"{row.size:,}", right=True),
@@ -40,19 +40,26 @@ COLUMNS: tuple[Column[Row], ...] = (
 def test_numbers_are_right_aligned_and_empty_columns_are_left_out() -> None:
     assert table(COLUMNS, ROWS, wide=False, width=None) == [
         "NAME                            SIZE",
-        "hsm-aaaaaaaaaaaaaaaaaaaaaaaa       5",
+        "key-aaaaaaaaaaaaaaaaaaaaaaaa       5",
         "hsm-b                         12,345",
     ]
 
 
-def test_ids_are_shortened_in_the_middle_on_narrow_terminals_only() -> None:
+def test_labels_are_shortened_in_the_middle_on_narrow_terminals_only() -> None:
     narrow = table(COLUMNS, ROWS, wide=False, width=24)
-    assert narrow[1] == "hsm-aaa…aaaaaaaa       5"
+    assert narrow[1] == "key-aaa…aaaaaaaa       5"
     assert max(map(len, narrow)) == 24
     assert table(COLUMNS, ROWS, wide=True, width=24)[1].startswith(ROWS[0].name)
 
 
-def test_a_shortened_id_keeps_a_minimum_length() -> None:
+@pytest.mark.parametrize(
+    "cell", ["cluster-a2b3c4d5e6f (orders)", "backup-q2w3e4r5t6y", "c388c55f-5728-4048-a789-c869d7924f44"]
+)
+def test_an_id_that_commands_take_is_never_shortened(cell) -> None:
+    assert table(COLUMNS, [Row(cell, 5)], wide=False, width=5)[1].startswith(cell)
+
+
+def test_a_shortened_label_keeps_a_minimum_length() -> None:
     assert len(table(COLUMNS, ROWS, wide=False, width=5)[1].split()[0]) == 13
 
 

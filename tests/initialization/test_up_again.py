@@ -255,7 +255,7 @@ def test_the_deletion_of_another_user_says_nothing_of_the_second_admin(region):
 def test_an_admin_who_was_deleted_from_one_cluster_is_created_in_the_next(region):
     delete_user(region, "admin2")
     region.plane.held.clear()
-    assert "create admin2" in plan_text(region, "--switch-client", "retired")
+    assert "create admin2" in plan_text(region, "--switch-client", "retired", "-o", "wide")
 
 
 def test_a_region_without_a_cluster_leads_to_cluster_up(tmp_path):

@@ -321,9 +321,10 @@ def test_ctrl_c_and_the_commands_that_only_look_name_an_open_cluster_first(regio
         append(kind, fields)
 
     region.journal.append = interrupted
-    last_words = region.run(*UP).err.splitlines()[-3:]
-    assert [OPEN in line for line in last_words] == [True, False, False]
-    assert "operation resume" in last_words[1]
+    last_words = region.run(*UP).err.splitlines()[-6:]
+    assert [OPEN in line for line in last_words] == [True, *[False] * 5]
+    assert last_words[1].startswith("▲ Stopped: Bring up orders")
+    assert "operation resume" in last_words[-2]
     for words in (("status",), ("cluster", "show"), ("client", "check"), ("client", "configure", "app1")):
         assert OPEN in region.run(*words).out.splitlines()[0]
         assert OPEN in region.run(*words, "-o", "json").document["warnings"][0]
@@ -426,7 +427,7 @@ def test_a_missing_intermediate_is_named() -> None:
 
 def test_steps_are_printed_once_and_finishing_a_cluster_is_no_drift(region: Region) -> None:
     region.by_hand()
-    ran = region.run(*UP, context=replace(CONTEXT, managed_by="terraform"))
+    ran = region.run(*UP, "-o", "wide", context=replace(CONTEXT, managed_by="terraform"))
     assert ran.code == 0
     assert ran.err.count("test the login of admin2") == 1
     assert "drift" not in ran.err

@@ -286,6 +286,7 @@ def test_a_renewal_keeps_days_subject_and_ca_certificate(web) -> None:
     renew = "integration apply web --ca-key ca"
     web.do(f"{renew} --ca-cert ca.pem --days 30 --subject 'CN=a.test,O=\"A, B\",E=a@a.test'")
     rest = r"O=A\, B,1.2.840.113549.1.9.1=a@a.test"
+    renew += " -o wide"
     assert f"CN=a.test,{rest} and tls, for 30 days" in web.do(renew).err
     assert f"CN=b.test,{rest} and web-ec, for 30 days" in web.do(f"{renew} --generate ec --server-name b.test").err
     assert "CN=c and web-ec, for 90 days" in web.do(f"{renew} --days 90 --subject CN=c").err

@@ -18,7 +18,7 @@ def test_a_new_key_is_listed_by_every_hsm() -> None:
     assert ran.code == ExitCode.OK
     assert "payments  AES-256  secret-key  0a01" in ran.out
     assert f"✓ Present on {', '.join(HSMS)}" in ran.out
-    assert ran.err.startswith("next: hsmctl key list cluster-")
+    assert ran.err.startswith("next: hsmctl key list lab")
     assert [world.tokens.held[name][-1].identity.label for name in HSMS] == [b"payments"] * 3
 
 
@@ -38,7 +38,7 @@ def test_a_key_missing_on_an_hsm_is_a_partial_result() -> None:
     assert ran.code == ExitCode.PARTIAL
     assert f"Present on {HSMS[1]}" in ran.out
     assert f"× Timed out waiting for the key on {HSMS[0]}, {HSMS[2]}" in ran.out
-    assert ran.err.startswith("next: hsmctl sync check cluster-")
+    assert ran.err.startswith("next: hsmctl sync check lab")
 
 
 @pytest.mark.parametrize("unread", HSMS[:2])

@@ -124,7 +124,8 @@ def test_a_rotation_keeps_the_quorum_and_changes_need_a_bundle(tmp_path):
     world = cluster(shared={"bob": "full"}, use_quorum=2, manage_quorum=2)
     code, text = run(world, "key rotate signer --label next --dry-run")
     assert code == 0
-    assert "its quorum (use 2, manage 2)" in text
+    assert "next, with a quorum" in text
+    assert "its quorum (use 2, manage 2)" in run(world, "key rotate signer --label next --dry-run -o wide")[1]
     for line in ("key disable signer", "key rotate signer --rename-old old"):
         code, text = run(world, f"{line} --dry-run")
         assert code == ExitCode.CONFLICT

@@ -33,7 +33,7 @@ def test_users_come_first_and_an_interrupted_step_sends_no_key_twice(clones: Clo
     ran = clones.run("operation", "resume", clones.run("operation", "list", "-o", "name").out.split()[0])
     assert (ran.code, clones.sent) == (ExitCode.OK, ["alice", "a", "b", "hers"]), ran.err
     assert f"3 keys on 3 HSMs of {CLONE}" in ran.out
-    assert "nothing to replicate" in clones.copy().out
+    assert "Nothing to replicate" in clones.copy().out
 
 
 @pytest.mark.parametrize(("reference", "sent"), [("0x1", ["a"]), ("0x9", [])])
@@ -192,7 +192,7 @@ def test_an_unread_hsm_of_a_complete_clone_can_be_allowed(clones: Clones) -> Non
     clones.clone.connected.remove(HSMS[0])
     ran = clones.copy("--allow-disconnected", "outage")
     assert ran.code == ExitCode.OK, ran.err
-    assert "nothing to replicate to the connected HSMs" in ran.out
+    assert "Nothing to replicate to the connected HSMs" in ran.out
 
 
 def test_a_copy_whose_attributes_differ_between_hsms_is_not_called_replicated(clones: Clones) -> None:

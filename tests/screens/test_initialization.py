@@ -121,7 +121,7 @@ async def test_verdict_and_result_begin_with_the_takeover(tmp_path: Path) -> Non
         playbook = playbook_of(stage.app.session.connection, operation.plan.noun)
         await _show_result(stage.app, stage.app.session.resume(operation, playbook, operation.plan))
         await stage.settle()
-        assert "is open to takeover" in [*stage.app._notifications][-1].message.partition(":")[0]
+        assert "is open to takeover" in stage.app.results[-1].lines[0].partition(":")[0]
 
 
 @pytest.mark.usefixtures("form_commands")

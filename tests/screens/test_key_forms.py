@@ -308,7 +308,7 @@ def test_the_command_line_says_what_a_missing_value_is():
     [
         ("derive", {"result": "key"}, "web-09-derived"),
         ("derive", {"result": "file"}, "web-09.secret: 32 bytes"),
-        ("set", {"attributes": "sign=true"}, "Done: change web-09"),
+        ("set", {"attributes": "sign=true"}, "Done: Change web-09"),
     ],
 )
 def test_a_token_accepts_what_the_form_submits(verb, entered, shown, tmp_path):

@@ -191,7 +191,7 @@ def test_after_the_advised_setting_the_next_step_is_the_check(shaped, tmp_path):
     (advice,) = next_commands(world)
     assert advice.startswith("config set")
     world.run(*shlex.split(advice))
-    assert next_commands(world) == [f"sync check {CLUSTER}"]
+    assert next_commands(world) == ["sync check orders"]
 
 
 def test_a_password_that_is_stored_by_hand_leads_to_the_check(shaped, tmp_path):
@@ -199,7 +199,7 @@ def test_a_password_that_is_stored_by_hand_leads_to_the_check(shaped, tmp_path):
     (tmp_path / "password").write_text("replaced last week")
     world.run("sync", "check")
     (tmp_path / "password").write_text(PASSWORD)
-    assert next_commands(world) == [f"sync check {CLUSTER}"]
+    assert next_commands(world) == ["sync check orders"]
 
 
 @pytest.mark.parametrize("hosts", [(), ("app1",)])

@@ -386,7 +386,7 @@ def test_a_difference_names_only_the_hsms_that_have_it():
     report = compare([reading("x", *keys), reading("y"), reading("z")])
     (three_keys,) = comparison_problems(report)
     assert three_keys.says.startswith("y, z lack keys ")
-    assert three_keys.says.endswith(" and 1 more")
+    assert three_keys.says.endswith(" a, b, c")
     changing = replace(report.rows[0], cells=(Cell.PROVED, Cell.CHANGING, Cell.PROVED))
     (problem,) = comparison_problems(replace(report, rows=(changing,)))
     assert problem.remedy.suggestion.says.startswith("wait")

@@ -26,7 +26,7 @@ def test_events_are_listed_oldest_first() -> None:
         f"{CLUSTER} (lab)  2026-11-23 01:10:00 UTC to 2026-11-23 02:10:00 UTC",
         "   TIME            SOURCE      WHO    RESOURCE         WHAT",
         "✓  11-23 02:00:01  audit log          hsm-aaaaaaaaaaa  39 × key generated",
-        "▲  11-23 02:02:00  cloudtrail  alice  hsm-ccccccccccc  cloudhsm:DeleteHsm",
+        "▲  11-23 02:02:00  cloudtrail  alice  hsm-ccccccccccc  Deleted HSM",
         "1 login or session event hidden (add --sessions)",
     ]
 

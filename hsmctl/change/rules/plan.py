@@ -84,17 +84,19 @@ class Step:
     undone_by: str = ""
     """For a step that destroys: the command that undoes it, such as `mtls release`, if there is one."""
     short: str = ""
-    """What it does without its conditions and details, if `says` has any."""
+    """What it does without its conditions and details. It is shown if `says` is too long."""
     stage: str = ""
     """The name of the part of a long plan that it belongs to. Such a plan shows a line for each stage."""
 
     @property
     def heading(self) -> str:
         """Its one line in a plan and in the progress. Long paths are cut to fit; names never are."""
+        if len(self.says) <= LONGEST_HEADING:
+            return self.says
         return with_short_paths(self.short or self.says, LONGEST_HEADING)
 
     def with_details(self, details: str) -> Step:
-        """Return the step with words added to `says`, which its heading leaves out."""
+        """Return the step with words added to `says`, which a heading may leave out."""
         return replace(self, says=self.says + details, short=self.short or self.says)
 
     def with_inputs(self, inputs: Inputs) -> Step:

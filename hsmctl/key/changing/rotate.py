@@ -575,7 +575,10 @@ def _create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyA
             key=key_fields, shared_with=access.users, use_quorum=access.use_quorum, manage_quorum=access.manage_quorum
         )
     return replace(
-        making.step(says + ability, short=f"create {old.algorithm} {labels}"), inputs={**making.stored(), **token}
+        making.step(
+            says + ability, short=f"create {old.algorithm} {labels}" + (", with a quorum" if access.has_quorum else "")
+        ),
+        inputs={**making.stored(), **token},
     )
 
 

@@ -27,7 +27,7 @@ from hsmctl.change.rules.impact import REPEAT, Impact, finish_by_sync_check
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER
 from hsmctl.change.rules.operation import Operation, StepResults
-from hsmctl.change.rules.plan import LONGEST_HEADING, Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
@@ -524,16 +524,16 @@ def _replication_steps(
     """Yield the steps that replicate users, the crypto user's own keys and those of others, and then compare."""
     if users:
         says = f"replicate {pluralize(len(users), 'user')} as {route.admin}: {', '.join(users)}"
-        yield ReplicateUsers(route=replace(route, items=tuple(users))).step(
-            says, short=says.partition(":")[0] if len(says) > LONGEST_HEADING else ""
-        )
+        yield ReplicateUsers(route=replace(route, items=tuple(users))).step(says, short=says.partition(":")[0])
     for keys, admin in ((own_keys, ""), (foreign_keys, route.admin)):
         for batch in batched(keys, _KEYS_PER_STEP):
             as_admin = f" as {admin}" if admin else ""
             says = f"replicate {pluralize(len(batch), 'key')}{as_admin}: "
             labels = tuple(identity.label.hex() for identity in reports_of(batch))
             inputs = replace(route, admin=admin, items=tuple(key.reference for key in batch), labels=labels)
-            yield ReplicateKeys(route=inputs).step(says + ", ".join(map(key_name, batch)))
+            yield ReplicateKeys(route=inputs).step(
+                says + ", ".join(map(key_name, batch)), short=says.removesuffix(": ")
+            )
     if references := tuple(key.reference for key in (*own_keys, *foreign_keys)):
         says = f"compare them with every HSM of {route.clone}"
         yield CompareClone(route=replace(route, admin="", items=references)).step(says)

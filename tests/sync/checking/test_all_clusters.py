@@ -72,7 +72,7 @@ def test_healthy_clusters_are_checked_at_the_same_time(world):
 @pytest.mark.parametrize(
     ("output", "code", "text"),
     [
-        ("table", 1, f"sync check {CLUSTER} --via each-hsm"),
+        ("table", 1, "sync check lab --via each-hsm"),
         ("wide", 1, "2 clusters: 2 failed"),
         ("json", 1, '"verdict": "not in sync"'),
         ("jsonl", 1, f'{{"cluster_id": "{SECOND}"'),

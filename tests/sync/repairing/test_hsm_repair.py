@@ -400,7 +400,7 @@ def test_it_ends_early_if_aws_copies_the_key(incident):
     incident.lose_key()
     incident.cloud.timeline.later(3 * MINUTE, lambda: incident.cluster.repair("kek-1"))
     ran = incident.repair()
-    assert "Done: every HSM has the key now" in ran.out, ran.err
+    assert "Done: Every HSM has the key now" in ran.out, ran.err
     assert not incident.cloud.purchases
     assert not incident.is_held
 

@@ -96,7 +96,7 @@ def test_an_unreadable_replica_is_named_with_its_reason() -> None:
 def test_an_incomplete_check_of_lab_nodes_names_the_next_command() -> None:
     check = ("sync", "check", "--via", "lab-node")
     said = hsmctl(unreadable(HSMS[0]), *check).err
-    assert said.startswith("next: hsmctl sync check cluster-")
+    assert said.startswith("next: hsmctl sync check lab")
     assert hsmctl(unreadable(HSMS[0]), *check, "-o", "json").err == ""
 
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 from support.command_run import hsmctl
 from support.sync.readings import NOW, key, reading
-from support.world import CLUSTER, HSMS, World
+from support.world import HSMS, World
 
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.sync.replicas.each_hsm_check import ReplicaCliChecks
@@ -39,7 +39,7 @@ def test_only_a_new_key_leads_to_another_check(report, options, suggested):
     ran = hsmctl(world, "sync", "check", "--via", "each-hsm", *options.split())
     assert ran.code == report.exit_code
     next_lines = [line for line in ran.err.splitlines() if line.startswith("next: ")]
-    assert next_lines == [f"next: hsmctl sync check {CLUSTER} {words}" for words in suggested]
+    assert next_lines == [f"next: hsmctl sync check lab {words}" for words in suggested]
 
 
 @pytest.mark.parametrize(("report", "sign", "details"), [(MISSING, "×", "missing"), (HEALING, "▲", "not copied yet")])
