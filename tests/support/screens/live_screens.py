@@ -46,7 +46,7 @@ async def _visit(names: tuple[str, ...], size: tuple[int, int]) -> list[SeenScre
             await stage.settle()
             await stage.misses("CHECKING")
             screen = stage.app.current_screen
-            headline = stage.text.splitlines()[screen.verdict.content_region.y].lstrip(" ▐")
+            headline = stage.text.splitlines()[screen.verdict.content_region.y].lstrip(" ▐│")
             seen.append(SeenScreen(stage.text, headline, str(screen.selected_fix)))
     return seen
 
