@@ -6,11 +6,13 @@ asked for anything while one of these is known to be lacking.
 
 import sys
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from hsmctl.app.step_prompts import prompt_of, token_logins
 from hsmctl.base.errors import HsmctlError, Interrupted, PinError
 from hsmctl.base.lacking import one_error
+from hsmctl.base.secret import Prompt
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.rules.step_secret import PROMPT_SECONDS, StepSecret
@@ -44,14 +46,41 @@ def meet_needs(
     if confirmation and (refusal := confirmation.refusal()):
         errors.append(refusal)
     secrets = _Secrets(session, operation, playbook)
+    typed_logins = _typed_logins(session, operation, playbook)
     errors += (error for error in secrets.errors if not any(str(error) in check.why for check in failed_checks))
     if errors:
-        raise one_error(errors if sys.stdin.isatty() else errors + secrets.without_terminal)
+        if not sys.stdin.isatty():
+            errors += (*map(session.no_terminal_error, typed_logins), *secrets.without_terminal)
+        raise one_error(errors)
     if confirmation:
         confirmation.obtain()
+    for login in typed_logins.values():
+        with _left_to_its_step():
+            login.read()
     secrets.ask()
     was_asked = confirmation is not None and confirmation.typed is None
     return was_asked or connection.clock.monotonic() - began > PROMPT_SECONDS
+
+
+def _typed_logins(session: Session, operation: Operation, playbook: Playbook) -> dict[Prompt, StepSecret]:
+    """Return the passwords to type for the tokens of a resumed operation. Its steps may not log in to all of them."""
+    logins = {}
+    for login in token_logins(session.connection, operation, playbook):
+        with _left_to_its_step():
+            if prompt := prompt_of(session.connection, login):
+                logins[prompt] = login
+    return logins
+
+
+@contextmanager
+def _left_to_its_step() -> Iterator[None]:
+    """Ignore an error other than Ctrl-C; a step that needs the login reports it."""
+    try:
+        yield
+    except Interrupted:
+        raise
+    except HsmctlError:
+        return
 
 
 class _Secrets:
@@ -65,7 +94,7 @@ class _Secrets:
         self._typed: list[StepSecret] = []
         opened_keys: set[tuple[str, int]] = set()  # a plan for many keys names the admin's key in each step
         try:
-            for secret in _needed_secrets(session, operation, playbook):
+            for secret in _needed_secrets(operation, playbook):
                 if (secret.key, secret.turn) not in opened_keys:
                     self._read(session, secret)
                 if secret.key:
@@ -99,7 +128,7 @@ class _Secrets:
                 raise one_error(self.without_terminal) from None
 
 
-def _needed_secrets(session: Session, operation: Operation, playbook: Playbook) -> Iterator[StepSecret]:
+def _needed_secrets(operation: Operation, playbook: Playbook) -> Iterator[StepSecret]:
     """Yield the secrets of the unfinished steps, in the order in which the steps would ask.
 
     A resumed operation does not wait for the secrets of a step that only reads, nor for any while it leaves a danger.
@@ -109,7 +138,6 @@ def _needed_secrets(session: Session, operation: Operation, playbook: Playbook) 
     operation = playbook.upgrade_steps(operation)
     if is_resumed and playbook.risk(operation):
         return
-    yield from token_logins(session.connection, operation, playbook)
     for record in operation.left:
         if not is_resumed or playbook.impact(record.step):
             yield from sorted(playbook.secrets(record.step, operation), key=lambda secret: secret.turn)

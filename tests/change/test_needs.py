@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 from change.test_every_prompt import Typist
 from support.changes import scenes
+from support.changes.meanwhile import interrupt
 from support.changes.scenes import Scene, run
 from support.changes.unattended import UnattendedJob
 from support.recovery.drill_world import Crash
@@ -17,6 +18,8 @@ from support.world import World, aws_context
 from hsmctl.base.errors import ExitCode, HsmctlError, Interrupted, PinRefused, UsageError
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cli.needs import meet_needs
+from hsmctl.cli.output import Output
+from hsmctl.cli.session import Session
 
 ENROL = "user mfa enrol ann --key rsa.pem"
 
@@ -116,12 +119,12 @@ def test_at_a_terminal_a_refused_change_asks_for_no_password(tmp_path, monkeypat
 
 
 def test_a_resumed_restore_test_deletes_its_cluster_without_a_password(tmp_path):
-    def interrupt(world):
+    def crash(world):
         world.journal.moments_left = 22
         with pytest.raises(Crash):
             world.drill()
 
-    with Scene("", (interrupt,), scenes.restoring).set_up(tmp_path / "world") as world:
+    with Scene("", (crash,), scenes.restoring).set_up(tmp_path / "world") as world:
         UnattendedJob(world, "operation resume {operation} --confirm=4d5e6f").run()
         assert (world.left(), world.open_operations()) == (set(), [])
 
@@ -130,7 +133,8 @@ def meet(*secrets):
     """Meet the needs of one step with these secrets, and return the error."""
     playbook = SimpleNamespace(upgrade_steps=lambda operation: operation, secrets=lambda *_: secrets)
     operation = SimpleNamespace(operation_id="", left=[SimpleNamespace(step=None)])
-    session = SimpleNamespace(connection=World().hsmctl(), out=SimpleNamespace(format=None), given_secret=None)
+    session = Session(out=Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={}), environ={}, age=float)
+    session.connection = World().hsmctl()
     with pytest.raises(HsmctlError) as caught:
         meet_needs(session, operation, playbook, (), None)
     return caught.value
@@ -152,3 +156,11 @@ def test_each_key_is_opened_once_and_each_that_fails_is_named():
     first, second = UsageError("a.pem"), UsageError("b.pem")
     error = meet(failing(first, "a.pem"), StepSecret(read=pytest.fail, key="a.pem"), failing(second, "b.pem"))
     assert (error, *error.also) == (first, second)
+
+
+def test_a_resumed_change_names_the_password_of_its_token_with_the_confirmation(tmp_path):
+    with Scene("").set_up(tmp_path / "world") as world:
+        resume = interrupt(world, f"key delete data --now test {scenes.END}")
+        ran = UnattendedJob(world, resume).run()
+    assert "no terminal to confirm on" in ran.err
+    assert "also: password of crypto_user" in ran.err
