@@ -167,6 +167,7 @@ def screenshot(
     from hsmctl.screens.picture import draw_screen
     from hsmctl.screens.widgets.theme import DARK
 
+    os.environ.pop("NO_COLOR", None)  # it is about the terminal, and a picture is a file
     opened_contexts = _open_chosen_contexts(command, contexts, regions)
     return asyncio.run(draw_screen(_create_app(opened_contexts, ui, DARK.name, start_on=""), line, size, keys))
 

@@ -13,7 +13,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.picture import draw_screen
-from hsmctl.screens.widgets.theme import SCREEN_CSS
+from hsmctl.screens.widgets.theme import DARK, SCREEN_CSS
 
 pytestmark = pytest.mark.extended
 
@@ -91,3 +91,10 @@ async def test_a_screen_is_drawn_although_a_read_was_cancelled() -> None:
     picture = await draw_screen(app, "stop", (80, 24), [])
     assert app.cancelled_read.is_cancelled
     assert picture.startswith("<svg")
+
+
+def test_a_picture_keeps_its_colours_with_no_color(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("NO_COLOR", "1")
+    picture = tmp_path / "fleet.svg"
+    assert hsmctl(World(), "ui", "--screenshot", "fleet", "--out", str(picture)).code == ExitCode.OK
+    assert DARK.background in picture.read_text()
