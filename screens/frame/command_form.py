@@ -538,7 +538,7 @@ class _FormRun:
 
     def _show_as_result(self, answer: FormAnswer, summary: ResultSummary) -> None:
         """End a change without a plan like one with a plan. Operations keeps its whole output."""
-        from hsmctl.screens.state.words.change_notice import notice_of_summary
+        from hsmctl.screens.state.facts.change_notice import notice_of_summary
 
         app = self.screen.hsmctl_app
         app.background_commands.keep(summary.headline, answer)

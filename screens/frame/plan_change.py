@@ -384,7 +384,7 @@ def _start_in_background(app: SessionApp, change: Coroutine[None, None, RunningC
 
 async def _show_result(app: SessionApp, change: Coroutine[None, None, RunningChange]) -> None:
     """Wait for the change and show its result. All screens then read their data again (`look_anew`)."""
-    from hsmctl.screens.state.words.change_notice import notice_of_run
+    from hsmctl.screens.state.facts.change_notice import notice_of_run
     from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
     run = await change

@@ -44,8 +44,8 @@ if TYPE_CHECKING:
     from textual.timer import Timer
 
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.screens.state.facts.change_notice import ChangeNotice
     from hsmctl.screens.state.facts.sync_check import CheckOptions
-    from hsmctl.screens.state.words.change_notice import ChangeNotice
 
 LAB_EVERY = 15.0
 """Seconds between two refreshes in the lab."""

@@ -12,10 +12,10 @@ from rich.cells import cell_len
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import elapsed_text, pluralize
 from hsmctl.screens.state.commands.command_list import OPERATION
+from hsmctl.screens.state.facts.change_notice import ChangeNotice
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.facts.step_counter import counted_steps, current_step
 from hsmctl.screens.state.words.capitals import capital
-from hsmctl.screens.state.words.change_notice import ChangeNotice
 from hsmctl.screens.widgets.column import align_left_and_right, cut_text, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, sign

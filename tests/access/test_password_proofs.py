@@ -16,8 +16,8 @@ from hsmctl.access.password_proofs import SETTING_ACTIONS
 from hsmctl.access.proof_result import PASSWORD_TEST
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Secret, Source, SourceKind
+from hsmctl.screens.state.facts.change_notice import notice_of_run
 from hsmctl.screens.state.facts.running_change import RunningChange
-from hsmctl.screens.state.words.change_notice import notice_of_run
 
 RIGHT = "the right one"
 WRONG = "the rihgt one"

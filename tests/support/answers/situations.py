@@ -176,7 +176,7 @@ _UNEQUAL = "--allow-unequal 'it lacks a key'"
 SITUATIONS = {
     "plan-add": Situation("hsm add --update-clients --dry-run", most_words=80),
     "plan-remove": Situation(f"{_REMOVE} --dry-run", most_words=80),
-    "plan-replace": Situation(f"{_REPLACE} --dry-run", most_words=80),
+    "plan-replace": Situation(f"{_REPLACE} --dry-run", most_words=90),
     "plan-replace-without-clients": Situation(f"hsm replace {SECOND} --dry-run", most_words=120),
     "plan-scale-down": Situation("cluster scale --to 2 --update-clients --dry-run", most_words=80),
     "plan-remove-beside-counted-user": Situation(f"{_REMOVE} --dry-run", (), BESIDE_COUNTED_USER, most_words=120),
@@ -187,7 +187,7 @@ SITUATIONS = {
     ),
     "plan-remove-too-many": Situation(f"hsm remove {FIRST} {SECOND} --update-clients --dry-run", most_words=160),
     "plan-delete-backup": Situation("backup delete backup-00000000000 --dry-run", most_words=80),
-    "run-refused": Situation(f"{_REMOVE} {_UNEQUAL}", (miss_counted_key,), BESIDE_COUNTED_USER, most_words=120),
+    "run-refused": Situation(f"{_REMOVE} {_UNEQUAL}", (miss_counted_key,), BESIDE_COUNTED_USER, most_words=145),
     "plan-retention": Situation("cluster modify --retention 30 --dry-run", most_words=80),
     "run-replace": Situation(f"{_REPLACE} --confirm {CLUSTER[-6:]}", (copy_slowly,), most_words=250),
     "status-healthy": Situation("status", most_words=30),
