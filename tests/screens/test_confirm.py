@@ -26,9 +26,7 @@ LONG = Plan(
     preconditions=(Precondition(what="nobody joins", holds=False, why="one does", fix="wait"),),
     steps=(
         Step(action=ClusterAction.CREATE_HSM, says="create an HSM", usual=timedelta(minutes=6)),
-        Step(
-            action=ClusterAction.WRITE_SECRET, says=f"put the password into file /tmp/{'deep/' * 7}admin.pw and read it"
-        ),
+        Step(action=ClusterAction.WRITE_SECRET, says=f"put the password into file {'deep/' * 8}admin.pw and read it"),
         *(Step(action=f"wait-{number}", says=f"wait for HSM {number}") for number in range(30)),
     ),
 )

@@ -97,7 +97,9 @@ def screen_name(noun: str) -> str:
 
 
 OPEN = UiCommand(name="open", help="open the selected item", key="enter")
-BACK = UiCommand(name="back", help="remove the filter, return from a jump, or go up", key="escape")
+BACK = UiCommand(
+    name="back", help="close the result of a change, remove the filter, return from a jump, or go up", key="escape"
+)
 LAST = UiCommand(name="last", label="previous screen", help="return to the last screen", key="minus", of_app=True)
 ACTIONS = UiCommand(name="actions", help="list all that can be done with the selected item", key="full_stop,a")
 DETAIL_DOWN = UiCommand(

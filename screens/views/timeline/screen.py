@@ -50,7 +50,7 @@ from hsmctl.status.rules.event_groups import EventGroup, group_repeated_events, 
 from hsmctl.status.rules.event_titles import opcode_title
 from hsmctl.status.rules.timeline import GAP, EventSource, Importance, SourceRead, Timeline, TimelineEvent
 
-_RESOURCE_WIDTH = 15
+_RESOURCE_WIDTH = len("backup-q2w3e4r5t6y")
 """The width of the WHERE column."""
 _MAX_GROUP_MEMBERS = 10
 """Number of a group's events that its details list."""
