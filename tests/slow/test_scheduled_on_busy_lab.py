@@ -94,6 +94,7 @@ def test_quiet_when_healthy_and_an_alarm_for_each_fault(scale):
         for says, configuration in faults.items():
             os.environ["HSMCTL_STATE_HOME"] = str(lab.folder / says)  # so that the units' own check is due
             lab.config.write_text(configuration)
+            shell("rm -f ~/.hsmctl-prod")  # cron mails a problem of the same name once
             if configuration == healthy:
                 hsmctl(f"lab fault inject key-missing --hsm {data('hsm list', '[1].hsm_id')} --key db-kek-000")
             reports = monitors.reports()

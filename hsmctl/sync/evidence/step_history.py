@@ -27,12 +27,20 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvide
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.unlisted_owners import lacked_key_ids
 from hsmctl.sync.rules.removing.count_steps import CATCHING_UP, LASTING, NEARBY, find_out_of_step, restless_days
-from hsmctl.sync.rules.removing.hsm_dismissal import covers_gap, present_gaps, stored_dismissals, without_ended
+from hsmctl.sync.rules.removing.hsm_dismissal import (
+    covers_gap,
+    have_all_fallen,
+    present_gaps,
+    stored_dismissals,
+    without_ended,
+)
 from hsmctl.sync.rules.removing.out_of_step import may_have_returned, notes_of_new, reported_gaps
 
 _logger = logging.getLogger(__name__)
 _DAY = timedelta(days=1)
 _MINUTE = timedelta(minutes=1)
+_RISES_READ = timedelta(days=2)
+"""How far back a new key is looked for that hides a later loss. Each check does that for a dismissed failure."""
 
 type Observations = Sequence[Observation]
 
@@ -126,7 +134,7 @@ class StepHistory(Service):
     def _is_failure_over(
         self, cluster: Cluster, hsm_id: str, dismissal: HsmDismissal, evidence: ClusterEvidence | None
     ) -> bool:
-        """Return whether a failed HSM has worked since its dismissal, or all the others have counted fewer keys."""
+        """Return whether a failed HSM has worked since its dismissal, or all the others have lost keys since."""
         is_degraded = any(hsm.hsm_id == hsm_id and hsm.is_degraded_member for hsm in cluster.hsms)
         if evidence and evidence.reaches_all and not is_degraded and hsm_id not in evidence.unhealthy:
             return True
@@ -134,8 +142,18 @@ class StepHistory(Service):
         if not (dismissal.is_degraded and is_degraded) and 0 in lowest(UNHEALTHY, [hsm_id]):
             return True
         other_ids = [other_id for other_id in _ids_with_keys(cluster) if other_id != hsm_id]
-        counts = lowest(KEY_COUNT_METRIC, other_ids) if dismissal.others_keys and other_ids else ()
-        return bool(counts) and max(counts) < dismissal.others_keys
+        if not (dismissal.others_keys and other_ids):
+            return False
+        counts = lowest(KEY_COUNT_METRIC, other_ids)
+        if counts and max(counts) < dismissal.others_keys:
+            return True
+        now = self.clock.now()
+        if now - dismissal.at <= LASTING:
+            return False
+        start = start_of_period(max(dismissal.at, now - _RISES_READ))
+        return have_all_fallen(
+            self.use(AwsMetrics).ranges(cluster.cluster_id, other_ids, KEY_COUNT_METRIC, start, now, PERIOD)
+        )
 
     def _lowest_since(self, moment: datetime, cluster: Cluster, metric: str, hsm_ids: Sequence[str]) -> list[float]:
         """Return the lowest value of each HSM that has one from a later minute."""

@@ -89,6 +89,13 @@ def test_it_covers_a_gap_beside_an_hsm_that_joins_later():
         assert remove(scene, UNEQUAL).code == ExitCode.OK
 
 
+def others_keep_a_key_briefly(scene):
+    label = others_get_new_key(scene)
+    PAUSE(scene)
+    others_delete(label)(scene)
+
+
+HOUR_PASSES = waits(HOUR)
 LATER_FAULTS = {
     "a new gap": (lacks(LACKED), HALF_HOUR, is_copied, HALF_HOUR, is_dismissed, lacks(LACKED), HALF_HOUR, gets_new_key),
     "a key that closes the gap": (lacks(LACKED), HALF_HOUR, is_dismissed, PAUSE, gets_new_key),
@@ -97,6 +104,14 @@ LATER_FAULTS = {
     "a failure": (lacks(LACKED), HALF_HOUR, is_copied, HALF_HOUR, is_dismissed, lacks(LACKED), gets_new_key, is_dead),
     "a second death": (is_dead, PAUSE, is_dismissed, returns, PAUSE, lacks(LACKED), gets_new_key, is_dead),
     "the others lose a key": (is_dead, PAUSE, is_dismissed, PAUSE, alone_has(SOLE), PAUSE, others_get_new_key),
+    "the others gain a key and lose one": (
+        is_dead,
+        PAUSE,
+        is_dismissed,
+        others_get_new_key,
+        HOUR_PASSES,
+        alone_has(SOLE),
+    ),
     "a second degradation": (
         *(is_degraded, is_dismissed, is_active, PAUSE, is_checked),
         *(lacks(LACKED), gets_new_key, is_degraded),
@@ -113,6 +128,13 @@ def test_anything_later_is_new(fault):
         remove(scene, UNEQUAL)
         repair(scene)
         assert scene.faulty in scene.cluster.hsms
+
+
+@pytest.mark.parametrize("events", [(others_get_new_key, HOUR_PASSES), (HOUR_PASSES, others_keep_a_key_briefly, PAUSE)])
+def test_a_new_or_short_lived_key_on_the_others_ends_no_dismissal(events):
+    with playing("key store", is_dead, PAUSE, is_dismissed, *events) as scene:
+        repair(scene)
+        assert scene.faulty not in scene.cluster.hsms
 
 
 NEVER_COVERED = {

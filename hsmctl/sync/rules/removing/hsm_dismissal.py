@@ -1,7 +1,7 @@
 """Says what the dismissal of an HSM covers: the faults that it had then, for as long as each lasts.
 
     a failure          until the HSM reports that it is healthy, and is not DEGRADED; or until the others count
-                       fewer keys, because it may then have the only copy of one
+                       fewer keys than then or since, because it may then have the only copy of one
     a missing key      until a check finds it there
     a gap in counts    until it narrows, because a key that only this HSM has got does that too
 
@@ -9,18 +9,19 @@ The operator accepts the loss of keys that nobody can list. So no dismissal chan
 or in the counts; it lifts only the doubts of `proof.py`.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
-from hsmctl.aws.metrics import Samples
+from hsmctl.aws.metrics import PERIOD, Extremes, Ranges, Samples
 from hsmctl.base.command import Blank, Command
 from hsmctl.cluster.rules.count_gaps import counts_by_minute, is_quiet, latest_hsm_counts, select_recent
 from hsmctl.cluster.rules.lasting_gaps import present_gap
 from hsmctl.state.rules.note_values import HsmDismissal
 from hsmctl.state.rules.notes import HSM_DISMISSAL
 from hsmctl.state.rules.observation import Observation
+from hsmctl.sync.rules.removing.count_steps import LASTING
 
 ACCEPTED_LOSS = "the loss of any key that cannot be listed"
 
@@ -54,6 +55,22 @@ def usual_count(counts: Samples, hsm_ids: Collection[str]) -> int:
     """Return the fewest keys that the fullest of these HSMs has now; on a busy cluster, in the last hour."""
     histories = filter(None, counts_by_minute(counts, list(hsm_ids)).values())
     return max((each[max(each)] if is_quiet([each]) else min(each.values()) for each in histories), default=0)
+
+
+def have_all_fallen(counts: Mapping[str, Ranges]) -> bool:
+    """Return whether every counted HSM has fallen below a count that it had kept for as long as a lasting gap."""
+    histories = [[ranges[start] for start in sorted(ranges)] for ranges in counts.values() if ranges]
+    return bool(histories) and all(map(_has_fallen, histories))
+
+
+def _has_fallen(periods: Sequence[Extremes]) -> bool:
+    span = LASTING // PERIOD
+    kept_count = 0.0
+    for end in range(span, len(periods)):
+        kept_count = max(kept_count, min(period.lowest for period in periods[end - span : end]))
+        if periods[end].highest < kept_count:
+            return True
+    return False
 
 
 def stored_dismissals(observations: Iterable[Observation]) -> dict[str, HsmDismissal]:
