@@ -67,13 +67,15 @@ def connected_hsms(lab):
     return 0 if ran.returncode else len(json.loads(ran.stdout)["data"]["hsms"])
 
 
-def assert_screens_agree(fault, status, *, is_served):
+def assert_screens_agree(fault, *, is_served):
     """The Overview has the sign of `status`, and Network has the cause and the step of the fault."""
     overview, network = seen_screens("overview", "net")
+    status = hsmctl("status", ANY)  # the UI has stored a sync check
     assert overview.headline[0] == status.text[0] or (is_served and not status.code), overview.text + status.text
     if not is_served:
-        assert network.headline.startswith("×"), network.text
-        assert "× Network" in overview.text, overview.text
+        sign = re.search(r"(?m)^.  lab .*? ([▲×]) (?!.*[▲×])", status.text)[1]  # of its column NETWORK
+        assert network.headline.startswith(sign), network.text + status.text
+        assert f"{sign} Network" in overview.text, overview.text
         assert "✓ app1" not in overview.text + network.text
         assert overview.step, overview.text
         assert network.step, network.text
@@ -108,7 +110,7 @@ def test_the_answers_agree_and_their_steps_end_the_fault(lab, kind, fault):
             if not is_served:
                 assert status.code != 0
                 assert not probe.text.startswith("✓")
-            assert_screens_agree(fault, status, is_served=is_served)
+            assert_screens_agree(fault, is_served=is_served)
             if fault in OF_CLIENT:
                 assert probe.code == 0
                 assert "found a fault" in probe.text.splitlines()[0]

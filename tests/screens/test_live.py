@@ -151,7 +151,8 @@ def assert_f_is_printed(stage, printed):
         assert bool(fix) == ("next:" in printed), printed
     if stage.noun != "net" and "next:" in printed:
         step = " ".join(str(fix.command or fix.says).split())
-        assert all(word in printed for word in step.split()), f"{stage.text}\n{step}\n{printed}"
+        words = (word for word in step.split() if word != CLUSTER)  # a step that only reads is printed with the name
+        assert all(word in printed for word in words), f"{stage.text}\n{step}\n{printed}"
 
 
 @pytest.mark.parametrize(

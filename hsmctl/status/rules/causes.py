@@ -15,6 +15,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.aws.cluster import ClusterState
+from hsmctl.base.command import commands_in
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import list_names
 from hsmctl.host.rules.mtls import ANCHOR_EXPIRED, CERTIFICATE_EXPIRED
@@ -27,6 +28,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 
 _TRANSIENT_CAUSES = (Cause.STATE, Cause.NO_METRIC, Cause.CHANGING)
 """The causes of pending problems that are expected while HSMs are added or removed."""
+_SET_UP_VERBS = ("client configure", "client install-ca")
 
 
 def link_consequences(problems: Sequence[Problem], facts: Facts) -> tuple[Problem, ...]:
@@ -34,7 +36,7 @@ def link_consequences(problems: Sequence[Problem], facts: Facts) -> tuple[Proble
 
     `problems` must be sorted worst first. A problem that several causes could explain goes to the first of them.
     """
-    by_identity = {problem.identity: problem for problem in problems}
+    by_identity = {problem.identity: _with_step_of_host(problem, problems) for problem in problems}
     unclaimed = dict(by_identity)
     causes = [*filter(_may_have_consequences, problems), *filter(_is_host_fault, problems)]
     for identity in [problem.identity for problem in causes]:
@@ -47,6 +49,17 @@ def link_consequences(problems: Sequence[Problem], facts: Facts) -> tuple[Proble
             del unclaimed[consequence.identity]
             by_identity[consequence.identity] = replace(consequence, follows_from=identity)
     return tuple(by_identity.values())
+
+
+def _with_step_of_host(problem: Problem, problems: Sequence[Problem]) -> Problem:
+    """Give a check that could not connect the step of its host's set-up. Until that is mended, it would fail again."""
+    if problem.about != LAST_CHECK or problem.cause is not Cause.NOT_CONNECTED:
+        return problem
+    for fault in filter(_is_host_fault, problems):
+        is_set_up = any(command.verb in _SET_UP_VERBS for command in commands_in(fault.remedy.fix.command))
+        if is_set_up and problem.client in ("", fault.client):
+            return replace(problem, remedy=fault.remedy)
+    return problem
 
 
 def _may_have_consequences(problem: Problem) -> bool:
