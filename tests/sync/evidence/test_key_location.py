@@ -520,3 +520,12 @@ def test_no_hsm_is_certain_while_one_of_several_gaps_can_be_that_of_a_new_key(co
 def test_the_evidence_says_what_the_logs_show_or_why_they_cannot(logs, doubtful, titles):
     location = locate(gap_evidence(9, 9, 9, logs=logs, doubtful_logs=frozenset(doubtful)))
     assert [clue.title for clue in location.clues if clue.source == "audit log"] == titles
+
+
+@pytest.mark.parametrize(("age", "cause"), [(3, "being copied"), (20, "lost")])
+def test_a_fallen_count_shows_no_loss_of_a_key_that_may_still_be_copied(age: int, cause: str) -> None:
+    """The count can have fallen by the deletion of another key, which is not in the logs yet."""
+    seen = evidence([9, 8, 9], minutes=2)
+    logs = {"a": log((GENERATE, age)), "b": [], "c": log((INSERT, age))}
+    ages = {key(1).reference: KeyPast(made_at=NOW - age * MINUTE)}
+    assert found(replace(seen, logs=logs, ages=ages)).cause == cause

@@ -128,7 +128,7 @@ class KeyLocator:
         losing_ids: set[str] = set()
         if logged.deleted:
             cause = HALF_DELETED
-        elif hsms and all(self._has_lost(hsm_id, logged, age, counts) for hsm_id in hsms):
+        elif hsms and all(self._has_lost(hsm_id, key, age, counts) for hsm_id in hsms):
             cause = LOST
             losing_ids = hsms
         if counts:
@@ -247,13 +247,16 @@ class KeyLocator:
             return {hsm_id for hsm_id, gap in counts.gaps.items() if not gap}
         return set()
 
-    def _has_lost(self, hsm_id: str, logged: LoggedKey, age: KeyPast, counts: CountGaps | None) -> bool:
+    def _has_lost(self, hsm_id: str, key: ReportedKey, age: KeyPast, counts: CountGaps | None) -> bool:
         """Return whether an HSM that lacks the key once had it: its count fell, or its log shows the key.
 
-        The fall counts only if the HSM is behind by all missing keys and the key is not newer than the gap. In either
-        case the HSM's log must have no omissions, because it could otherwise hide a deletion.
+        The fall counts only if the HSM is behind by all missing keys and the key is not newer than the gap. Nor does it
+        count for a young key: that may still be on its way, while another key's deletion is not in the logs yet. In
+        either case the HSM's log must have no omissions, because it could otherwise hide a deletion.
         """
+        logged = self._logged[key.reference]
         count_fell = counts is not None and counts.count_fell(hsm_id) and self._missing_count == counts.gaps[hsm_id]
+        count_fell &= not self._evidence.is_young(key)
         earliest = logged.created_at or age.earliest
         if counts and earliest and earliest >= counts.since:
             if self._other_keys_changed(counts.since - _SAME_TIME):
