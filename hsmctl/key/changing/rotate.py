@@ -28,7 +28,7 @@ from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Reader, check_preconditions
 from hsmctl.change.rules.impact import Impact, finish_by_sync_check
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.plan import LONGEST_HEADING, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import find
@@ -574,12 +574,10 @@ def _create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyA
         making = MakeQuorumKey(
             key=key_fields, shared_with=access.users, use_quorum=access.use_quorum, manage_quorum=access.manage_quorum
         )
-    return replace(
-        making.step(
-            says + ability, short=f"create {old.algorithm} {labels}" + (", with a quorum" if access.has_quorum else "")
-        ),
-        inputs={**making.stored(), **token},
-    )
+    short = says
+    if len(says) > LONGEST_HEADING:
+        short = f"create {old.algorithm} {labels}" + (", with a quorum" if access.has_quorum else "")
+    return replace(making.step(says + ability, short=short), inputs={**making.stored(), **token})
 
 
 def _creation_results(spec: KeySpec, created: Iterable[Key]) -> StepResults:
