@@ -28,6 +28,7 @@ from hsmctl.base.text_format import elapsed_text, instant, pluralize
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.action import Action, served_by
 from hsmctl.change.operations import Playbook
+from hsmctl.change.rules.event import SUMMARY
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
@@ -671,7 +672,7 @@ class ReportDrill(Action[Drills]):
         yield result.verdict
         if result.verdict is not DrillVerdict.PASSED:
             raise DrillNotPassed(result)
-        return {}
+        return {SUMMARY: "; ".join((result.says, *result.notes))}
 
 
 def _drill_steps(drill: DrillInputs, client: DrillClient, zone: str, comparison: ComparisonInputs) -> tuple[Step, ...]:
@@ -710,11 +711,11 @@ def _signature_precondition(signed: VerifiedManifest) -> Precondition:
 
 
 def _warnings(client: DrillClient, signed: VerifiedManifest | None, backup_at: datetime) -> Iterator[str]:
-    yield "if the restore test is interrupted, the temporary cluster is billed until you resume the operation"
     if signed is None:
         yield _OWN_MANIFEST_NOTE
     elif signed.manifest.taken_at > backup_at:
         yield f"the backup of {instant(backup_at)} is older than the manifest: newer keys and users are not tested"
+    yield "if the restore test is interrupted, the temporary cluster is billed until you resume the operation"
     if not client.own_file:
         yield f"while the keys are read, other users of cloudhsm-cli on {client.name} must give --cluster-id"
 

@@ -93,8 +93,14 @@ class Manifests(Service):
         return self.folder / cluster_id / "drills" / f"{drill_id}.json"
 
     def take_for_drill(self, cluster: Cluster, host: str | None, file: Path, seconds: float) -> Wait[str]:
-        """Store a manifest of the cluster in `file`, and return its SHA-256. Raises Conflict as `sign` does."""
-        manifest, _ = yield from self._take(cluster, host, seconds)
+        """Store a manifest of the cluster in `file`, and return its SHA-256.
+
+        Raises Conflict as `sign` does, and if a user's login or listing has failed, so that nothing is billed.
+        """
+        manifest, scope = yield from self._take(cluster, host, seconds)
+        for user in scope.unlisted or ():
+            if user.has_failed:
+                raise Conflict(f"cannot list the keys of {user.user}", user.why, user.fix)
         signed = SignedManifest.with_one_time_key(manifest)
         self._keep(signed, cluster.cluster_id, file)
         return signed.digest

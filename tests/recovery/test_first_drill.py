@@ -4,12 +4,15 @@ from dataclasses import replace
 
 import pytest
 from support.recovery.drill_world import BACKUP, DrillWorld, reported
-from support.world import CLUSTER
+from support.sync.applications import hold_keys, owned_key, stored_password
+from support.world import CLUSTER, lab_context
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.rules.past_drills import unresolved_failure
 from hsmctl.recovery.manifests import Manifests
+from hsmctl.screens.state.facts.change_notice import notice_of_run
+from hsmctl.screens.state.facts.running_change import RunningChange
 
 WEAKER = "the backup is compared with the cluster as it is now"
 
@@ -25,6 +28,25 @@ def test_the_first_test_takes_one_command_and_says_what_it_leaves_out(tmp_path):
     assert (ran.code, result["verdict"], world.left()) == (0, "passed", set())
     assert WEAKER in result["notes"][0]
     assert WEAKER in ran.err
+
+
+def test_a_refused_password_ends_it_before_anything_is_billed(tmp_path):
+    world = DrillWorld(tmp_path)
+    hold_keys(world, owned_key(1, "cards", "payments"))
+    passwords = {"payments": stored_password(tmp_path, "payments", "not the password")}
+    ran = world.drill(context=replace(lab_context(), passwords=passwords))
+    assert ran.code == ExitCode.CONFLICT
+    assert "cannot list the keys of payments" in ran.err
+    assert "CreateCluster" not in ran.err
+
+
+def test_the_result_in_the_ui_says_what_was_left_out(tmp_path):
+    world = DrillWorld(tmp_path)
+    world.drill()
+    (operation,) = world.hsmctl(folder=tmp_path).operations.all()
+    at = operation.started_at
+    notice = notice_of_run(RunningChange(plan=operation.plan, began=at, ended=at, results=operation.found))
+    assert WEAKER in " ".join(notice.lines)
 
 
 def test_a_test_with_a_signed_manifest_takes_none(tmp_path):

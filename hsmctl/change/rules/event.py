@@ -13,6 +13,8 @@ from hsmctl.change.rules.plan import Plan, Step
 
 ENDED_EARLY = "outcome"
 """The name of a step's result that makes the later steps needless. Its value says why, in place of the plan's title."""
+SUMMARY = "summary"
+"""The name of a step's result that says how much "done" covers."""
 ENDING_WHY = "outcome_why"
 ENDING_FIX = "outcome_fix"
 """With `ENDING_WHY`, the results that have the words of the check which has ended an operation early, if one has."""

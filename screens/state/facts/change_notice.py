@@ -11,6 +11,7 @@ from hsmctl.access.proof_result import LOGIN_WORKS, PASSWORD_TEST
 from hsmctl.base.command import Advice, parts_of
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clip_long_words, printable
+from hsmctl.change.rules.event import SUMMARY
 from hsmctl.change.rules.outcome import ChangeState, outcome_text
 from hsmctl.screens.state.words.capitals import capital
 
@@ -39,6 +40,7 @@ def notice_of_run(run: RunningChange) -> ChangeNotice:
     if (test := run.results.get(PASSWORD_TEST, LOGIN_WORKS)) != LOGIN_WORKS and not run.error:
         mark = Mark.ATTENTION
         lines.append(f"The password is set; {test}")
+    lines.append(capital(run.results.get(SUMMARY, "")))
     if run.risk:
         mark = Mark.BAD
         lines.append(run.risk)
@@ -65,7 +67,12 @@ def notice_of_summary(summary: ResultSummary) -> ChangeNotice:
 
 
 def _in_words(text: str) -> str:
-    """Return the clauses of a text before the first that has a command or an option."""
+    """Return the clauses of a text that need no command and no option."""
     words = "".join(takewhile(lambda part: not isinstance(part, Advice), parts_of(text)))
     words = _OPTION.split(words, maxsplit=1)[0]
-    return text if words == text else words.rpartition("; ")[0]
+    if words == text:
+        return text
+    whole, _, last = words.rpartition("; ")
+    # A clause before a colon is advice by itself, unless it only introduces the command.
+    is_advice = last.endswith(": ") and not last.startswith(("to ", "or ", "if "))
+    return words.removesuffix(": ") if is_advice else whole
