@@ -24,7 +24,7 @@ from hsmctl.cli.view import Page, View
 
 _LINE_WIDTH = 80
 _MOST_ROWS = 12
-"""A plan with more rows shows its stages, if it has any."""
+"""A plan with more rows is folded, if it has stages."""
 _FOR_LATER_STEPS = ("known_backups",)
 """Results that only the next steps of an operation need; the text of its result leaves them out."""
 
@@ -208,7 +208,7 @@ def short_plan_lines(plan: Plan, names: ClusterNames, left_out: Sequence[Precond
     document = folded_document(plan)
     *titles, last = _title_lines(document, names)
     yield from titles
-    extent = extent_text(plan) if document.ready else ""
+    extent = extent_text(plan) if document.ready and not loss_checks(plan) else ""  # a loss comes first
     if not extent:
         yield last
     elif len(joined := f"{last} · {extent}") <= _LINE_WIDTH:
@@ -221,9 +221,8 @@ def short_plan_lines(plan: Plan, names: ClusterNames, left_out: Sequence[Precond
         is_staged = len(rows) > _MOST_ROWS and rows[0].step.stage
         rows = rows_by_stage(rows) if is_staged else rows
         yield from _heading_lines(rows)
-        if is_staged:
-            yield "  (-o wide lists every step)"
-        yield from (f"{Mark.ATTENTION.glyph} {risk}" for risk in risk_sentences(rows))
+        note = " (-o wide lists every step)" if is_staged else ""
+        yield from [f"{Mark.ATTENTION.glyph} {risk}{note}" for risk in risk_sentences(rows)] or filter(None, [note])
     yield from _closing_lines(document)
 
 

@@ -37,7 +37,7 @@ class ParkingPlans(Service):
     def with_allowed_outage(self, cluster: Cluster, waivers: Waivers) -> Waivers:
         """Add the reason for the outage if the settings say that the cluster may have no HSMs."""
         if self.connection.context_of(cluster).min_hsms == 0:
-            return {SafetyCheck.SIZE: "min_hsms is 0", **waivers}
+            return {SafetyCheck.SIZE: "the cluster may be parked, because its min_hsms is 0", **waivers}
         return waivers
 
     def plan(self, cluster: Cluster, waivers: Waivers, earlier_places: tuple[str, ...] = ()) -> Plan:

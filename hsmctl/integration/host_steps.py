@@ -534,7 +534,8 @@ def host_steps(
     yield SaveFiles().step("back up the current files, to restore them if a test fails")
     if integration.lab_folder and not change.removes:
         yield CopyLabKeys().step(f"give {integration.user} a copy of the lab's keys in {integration.lab_folder}")
-    write = WriteFiles().step(describe_writes(integration, files) + kept, short=count_writes(files))
+    short = count_writes(files) + (", keeping the installed issuers" if kept else "")
+    write = WriteFiles().step(describe_writes(integration, files) + kept, short=short)
     yield replace(write, effect=Effect.DESTROY, undone_by="integration apply") if change.removes else write
     if change.tests and (service.known or not change.removes):
         tests = " and ".join(dict.fromkeys(test.says for test in change.tests))

@@ -43,3 +43,12 @@ def test_each_step_is_one_short_line_and_the_plan_fits_a_small_terminal(scene, t
 )
 def test_a_long_step_loses_folders_but_no_name(width, shown):
     assert with_short_paths("write my/key to /opt/cloudhsm/etc/customerCA.crt", width) == shown
+
+
+def test_the_folded_plan_of_a_new_cluster_shows_what_cannot_be_changed_later(tmp_path):
+    scene = next(scene for scene in SCENES if scene.line.startswith("cluster up orders") and not scene.refusal)
+    with scene.set_up(tmp_path / "scene") as world:
+        plan = run(world, "cluster up orders --hsms 3 --mode non_fips --dry-run").out
+    assert "(hsm2m.medium, NON_FIPS)" in plan
+    assert "sign the HSM's CSR: the context's CA" in plan
+    assert sum(math.ceil(len(line) / COLUMNS) for line in plan.splitlines()) <= ROWS, plan

@@ -247,7 +247,8 @@ def cross_signed(world):
 
 
 def test_the_plan_names_each_issuer_that_it_keeps(cross_signed):
-    said = apply(cross_signed, site(ISSUING), verb="plan")
+    assert "keeping the installed issuers" in apply(cross_signed, site(ISSUING), verb="plan")
+    said = apply(cross_signed, site(ISSUING), verb="plan -o wide")
     assert "keep the installed issuers CN=Issuing (until" in said
     assert f"CN=Root (until {CROSS.not_valid_after_utc:%Y-%m-%d})" in said
     assert not warnings_of(said)

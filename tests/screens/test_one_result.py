@@ -8,14 +8,20 @@ from support.model.cloud import Reading
 from support.model.faulty_hsm import is_dead, lacks_key, with_fault
 from support.model.judge import Change
 from support.screens.stage import NEVER, staged
+from support.world import NOW
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.change.rules.plan import Plan
 from hsmctl.screens.state.content.events import event_title, read_events, with_cluster_name
+from hsmctl.screens.state.facts.change_notice import notice_of_run
+from hsmctl.screens.state.facts.running_change import RunningChange
 
 pytestmark = pytest.mark.extended
 
 VERDICT = re.compile(r"(?:Done|Partly done|Failed|Stopped|Abandoned): Replace \S+ of orders")
 DAY = timedelta(days=1)
+STATUS = Command("status", cluster=None)
 
 
 def goes_well(scene):
@@ -74,7 +80,14 @@ def test_the_command_the_timeline_and_events_agree(fault, prepare, word, code):
         verdict = f"{word} Replace {scene.faulty} of orders".replace(" Replace", ": Replace")
         assert (ran.code, VERDICT.findall(ran.out + ran.err)) == (code, [verdict]), ran.err
         scene.cloud.timeline.sleep(1)
-        assert VERDICT.findall(scene.run("timeline orders").out) == [verdict]
+        timeline = scene.run("timeline orders").out
+        assert VERDICT.findall(timeline) == [verdict]
+        marks = [
+            next(line[0] for line in text.splitlines() if verdict in line) for text in (timeline, ran.out + ran.err)
+        ]
+        assert marks[0] == marks[1]
+        if word == "Partly done" or prepare is new_hsm_is_refused:
+            assert f"  {word.lower()}  " in scene.run("operation list --all").out.splitlines()[1]
         assert verdicts_of_events(scene) == [verdict]
 
 
@@ -112,6 +125,22 @@ def test_two_operations_count_their_steps_as_one():
     with with_fault(is_dead, "plain") as scene:
         log = repair(scene).err
     assert re.findall(r"step (\d of \d): (\w+)", log) == [("1 of 3", "create"), ("3 of 3", "check")]
+    assert f"left out: delete {scene.faulty}" in log
     assert log.count("\noperation ") == 1
     (error_line,) = (line for line in log.splitlines() if line.startswith("hsmctl: "))
     assert error_line.count(scene.faulty) == 1
+
+
+@pytest.mark.parametrize(
+    ("hint", "shown"),
+    [
+        ("remove it before you try another AZ: " + STATUS, ["Remove it before you try another AZ"]),
+        ("wait for AWS; to see what is due: " + STATUS, ["Wait for AWS"]),
+        ("wait for AWS; or add --allow-outage REASON", ["Wait for AWS"]),
+        (STATUS, []),
+    ],
+)
+def test_a_result_has_the_words_of_a_hint_but_no_command(hint, shown):
+    plan = Plan(title="add 1 HSM", region="", account="", made_at=NOW, cluster_id=None, steps=())
+    run = RunningChange(plan=plan, began=NOW, ended=NOW, error=Unreachable("AWS", "no answer", hint))
+    assert notice_of_run(run).lines == ("AWS: no answer", *shown)

@@ -14,6 +14,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, clip_long_words, instant
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
+from hsmctl.change.rules.outcome import ChangeState, job_result
 from hsmctl.change.rules.plan import confirmation_reason
 from hsmctl.change.rules.plan_summary import summarize_plan
 from hsmctl.change.safety import one_way_steps, with_resuming_advice
@@ -60,6 +61,10 @@ class OperationRow:
     updated_at: datetime | None
     error: str | None
     """Why its current step last failed."""
+    shortfall: str | None = None
+    """Why a finished operation has not achieved all that was asked."""
+    is_closed_by_error: bool = False
+    """Whether hsmctl has abandoned it, because resuming cannot succeed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -253,6 +258,9 @@ def _row(operation: Operation, pid: int | None, elsewhere: str) -> OperationRow:
         started_at=operation.started_at,
         updated_at=operation.updated_at,
         error=operation.error or None,
+        shortfall=operation.shortfall or None,
+        is_closed_by_error=operation.state is OperationState.ABANDONED
+        and job_result(operation).state is ChangeState.FAILED,
     )
 
 
@@ -279,13 +287,20 @@ def _state_text(row: OperationRow) -> str:
         return f"running as {row.running_elsewhere}"
     if row.pid:
         return f"running as process {row.pid}"
-    return row.state
+    return _shown_state(row)
+
+
+def _shown_state(row: OperationRow) -> ChangeState | OperationState:
+    """Return the operation's state, or the result of the change where that state would say something else."""
+    if row.shortfall:
+        return ChangeState.PARTLY_DONE
+    return ChangeState.FAILED if row.is_closed_by_error else OperationState(row.state)
 
 
 def _mark(row: OperationRow) -> Mark:
     if row.pid or row.running_elsewhere:
         return Mark.PENDING
-    return OperationState(row.state).mark
+    return _shown_state(row).mark
 
 
 def _list_lines(rows: tuple[OperationRow, ...], page: Page) -> list[str]:
@@ -312,7 +327,7 @@ def _show_lines(document: OperationShown, page: Page) -> Iterator[str]:
             ("state", _state_text(row)),
             ("started", began),
             ("by", " ".join(part for part in (document.caller, document.os_user) if part)),
-            ("reason", document.reason or ""),
+            ("reason", document.reason or row.shortfall or ""),
         ]
     )
     yield ""

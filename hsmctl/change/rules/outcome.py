@@ -57,7 +57,8 @@ class JobResult:
             lines.append(f"done: {'; '.join(self.done)}")
         if self.left:
             first, *later = self.left
-            lines.append(f"not done: {first}" + (f"; {pluralize(len(later), 'later step')}" if later else ""))
+            word = "left out" if self.state is ChangeState.PARTLY_DONE else "not finished"
+            lines.append(f"{word}: {first}" + (f"; {pluralize(len(later), 'later step')}" if later else ""))
         return lines
 
 
@@ -76,7 +77,7 @@ def job_result(operation: Operation, *, has_failed: bool = False) -> JobResult:
         state=state,
         title=change_title(operation),
         done=(*prequel.done, *done) if prequel else done,
-        left=left,
+        left=(*prequel.left_out, *left) if prequel else left,
     )
 
 
@@ -95,7 +96,13 @@ def as_sequel(plan: Plan, earlier: Operation) -> Plan:
     done = job_result(earlier).done
     earlier_total = earlier.plan.earlier_row_count + len(plan_rows(earlier.plan.steps))
     row_count = max(earlier_total - len(plan_rows(plan.steps)), earlier_total - len(_headings(earlier)[1]))
-    prequel = Prequel(operation_id=earlier.operation_id, title=earlier.plan.job_title, done=done, row_count=row_count)
+    prequel = Prequel(
+        operation_id=earlier.operation_id,
+        title=earlier.plan.job_title,
+        done=done,
+        left_out=_headings(earlier)[1][:1] if earlier.shortfall else (),
+        row_count=row_count,
+    )
     return replace(plan, prequel=prequel)
 
 

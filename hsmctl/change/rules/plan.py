@@ -86,7 +86,7 @@ class Step:
     short: str = ""
     """What it does without its conditions and details. It is shown if `says` is too long."""
     stage: str = ""
-    """The name of the part of a long plan that it belongs to. Such a plan shows a line for each stage."""
+    """The name of the part of a long plan that it belongs to. Such a plan is shown by `rows_by_stage`."""
 
     @property
     def heading(self) -> str:
@@ -112,6 +112,8 @@ class Prequel:
     title: str
     done: tuple[str, ...]
     """The headings of its rows that have run."""
+    left_out: tuple[str, ...] = ()
+    """The heading of the row that a check has not let run."""
     row_count: int
     """How many rows come before the first of the plan that continues it."""
 

@@ -8,6 +8,7 @@ the step numbers (1, 3) and (2, 4). The journal and JSON keep the steps' own num
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from itertools import groupby
 
 from hsmctl.change.rules.operation import StepState
 from hsmctl.change.rules.plan import Effect, Step
@@ -77,17 +78,23 @@ def _with_wait(row: PlanRow, number: int, wait: Step) -> PlanRow:
 
 
 def rows_by_stage(rows: Sequence[PlanRow]) -> list[PlanRow]:
-    """Return one row for each stage, with the gravest effect of its steps. A row without one joins that before it."""
-    stages: dict[str, list[PlanRow]] = {}
-    stage = ""
-    for row in rows:
-        stage = row.step.stage or stage
-        stages.setdefault(stage, []).append(row)
-    return [_as_one_row(number, *entry) for number, entry in enumerate(stages.items(), 1)]
+    """Return the rows of a long plan with the alike changes of each stage as one, and without its checks.
+
+    Of a stage that changes nothing outside this machine, the rows of its last kind stay.
+    """
+    groups: list[list[PlanRow]] = []
+    for _, of_stage in groupby(rows, lambda row: row.step.stage):
+        by_action: dict[str, list[PlanRow]] = {}
+        for row in of_stage:
+            by_action.setdefault(row.step.action, []).append(row)
+        changes = [alike for alike in by_action.values() if alike[0].step.effect is not Effect.WAIT]
+        groups += changes or list(by_action.values())[-1:]
+    return [_as_one_row(number, alike) for number, alike in enumerate(groups, 1)]
 
 
-def _as_one_row(number: int, stage: str, rows: Sequence[PlanRow]) -> PlanRow:
-    gravest = max((row.step for row in rows), key=lambda step: list(Effect).index(step.effect))
+def _as_one_row(number: int, rows: Sequence[PlanRow]) -> PlanRow:
+    first = rows[0].step
+    says = first.heading + (f" (+{len(rows) - 1} alike)" if len(rows) > 1 else "")
     usual = sum((row.step.usual for row in rows if row.step.usual), timedelta()) or None
     step_numbers = sorted(step_number for row in rows for step_number in row.step_numbers)
-    return PlanRow(number, replace(gravest, says=stage, short="", usual=usual), tuple(step_numbers))
+    return PlanRow(number, replace(first, says=says, short="", usual=usual), tuple(step_numbers))

@@ -19,6 +19,7 @@ from hsmctl.base.fanout import run_within
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant, list_names, pluralize, shorten
 from hsmctl.base.time_limit import end_of_limit
+from hsmctl.change.rules.outcome import ChangeState
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
 from hsmctl.cli.session import Session
@@ -47,6 +48,8 @@ class TimelineEventRow:
     says: str
     title: str
     """What happened in plain words, without API names and opcodes."""
+    result: str | None
+    """At the end of a change of hsmctl: done, partly done, stopped, failed or abandoned."""
     who: str | None
     who_is_inferred: bool
     """Whether `who` is a guess, because the user logged in with another session than the one of the command."""
@@ -206,6 +209,7 @@ def _event_row(event: TimelineEvent) -> TimelineEventRow:
         what=event.what,
         says=event.says,
         title=event.title or event.says,
+        result=event.result,
         who=event.who or None,
         who_is_inferred=event.is_who_inferred,
         key_label=event.key_label or None,
@@ -257,7 +261,7 @@ def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
     yield f"{page.clusters.full(shown.cluster_id)}  {instant(shown.since)} to {instant(shown.until)}"
     year = "" if shown.since.year == shown.until.year == page.now.year else "%Y-"
     columns: tuple[Column[EventGroup[TimelineEventRow]], ...] = (
-        Column(title="", cell=lambda line: Importance(line.first.weight).mark.glyph),
+        Column(title="", cell=_mark_cell),
         Column(title="TIME", cell=lambda line: f"{line.first.at:{year}%m-%d %H:%M:%S}"),
         Column(title="SOURCE", cell=lambda line: line.first.source),
         Column(title="WHO", cell=partial(_caller_cell, wide=page.wide)),
@@ -298,6 +302,11 @@ def _incomplete_reasons(sources: Sequence[SourceReadRow]) -> Iterator[str]:
         yield f"{source} ({', '.join(names)}): {why}"
 
 
+def _mark_cell(line: EventGroup[TimelineEventRow]) -> str:
+    event = line.first
+    return (ChangeState(event.result) if event.result else Importance(event.weight)).mark.glyph
+
+
 def _event_text(line: EventGroup[TimelineEventRow], *, page: Page) -> str:
     if len(line.members) > 1:
         text = f"{len(line.members)} × {line.kind}"
@@ -310,7 +319,9 @@ def _event_text(line: EventGroup[TimelineEventRow], *, page: Page) -> str:
     event = line.first
     if page.wide:
         return f"{event.says}: FAILED, {event.failed}" if event.failed else event.says
-    title = page.clusters.in_sentence(event.title[:1].upper() + event.title[1:])
+    title = page.clusters.in_sentence(event.title)
+    if title.partition(" ")[0].removesuffix(":").isalpha():  # an id stays as it is
+        title = title[:1].upper() + title[1:]
     return f"{title}: {event.failed}" if event.failed and event.failed not in title else title
 
 

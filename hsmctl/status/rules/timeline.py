@@ -127,6 +127,8 @@ class TimelineEvent:
     """Whether CloudHSM made this call to another service."""
     change: ChangeState | None = None
     """If it stands for a whole operation of hsmctl: how far that has come."""
+    result: ChangeState | None = None
+    """If it is the last record of a change or a restore test of hsmctl: how that has ended."""
     parts: tuple[TimelineEvent, ...] = ()
     """If it stands for a whole action: all events of that action."""
 
@@ -419,22 +421,30 @@ def journal_events(
         if operation is not None:
             last_records[operation.operation_id] = record
             if says := _operation_text(record, operation):
-                title = _operation_title(record, operation, is_last=operation.operation_id in last_ids)
-                yield replace(_convert_record(record, says, cluster_id, operation.caller), title=title)
+                event = _convert_record(record, says, cluster_id, operation.caller)
+                if record["kind"] in _CLOSING_RECORDS and operation.operation_id in last_ids:
+                    yield _with_result(event, operation)
+                else:
+                    yield replace(event, title=_operation_title(record, operation))
         elif record.get("cluster") == cluster_id:
             yield _convert_record(record, _cluster_text(record), cluster_id, "")
     for operation in cluster_operations.values():
         if operation.state is OperationState.OPEN and not is_running(operation):
             record = {**last_records[operation.operation_id], "kind": "operation-open", "error": ""}
             event = _convert_record(record, f"not finished: {operation.plan.title}", cluster_id, operation.caller)
-            yield replace(event, title=job_result(operation).verdict)
+            yield _with_result(event, operation)
 
 
-def _operation_title(record: Mapping[str, Any], operation: Operation, *, is_last: bool) -> str:
-    """Return the title of a record of an operation. Only the last operation of a change has its result."""
+def _with_result(event: TimelineEvent, operation: Operation) -> TimelineEvent:
+    result = job_result(operation)
+    return replace(event, title=result.verdict, result=result.state)
+
+
+def _operation_title(record: Mapping[str, Any], operation: Operation) -> str:
+    """Return the title of a record that does not end a change."""
     kind = record["kind"]
     if kind in _CLOSING_RECORDS:
-        return job_result(operation).verdict if is_last else operation.found.get(ENDED_EARLY, "")
+        return operation.found.get(ENDED_EARLY, "")
     if kind == "operation-started" and operation.plan.prequel:
         return f"continued: {operation.plan.job_title}"
     step = next((journaled.step for journaled in operation.steps if journaled.number == record.get("number")), None)
@@ -532,4 +542,5 @@ def _convert_record(record: Mapping[str, Any], says: str, cluster_id: str, calle
         address=str(record.get("source") or ""),
         reference=str(record.get("operation") or ""),
         title=record_title(record),
+        result=ChangeState.FAILED if record_title(record).startswith("failed: ") else None,
     )
