@@ -64,7 +64,8 @@ async def test_resizing_while_things_are_found_out_breaks_nothing() -> None:
 
 
 def test_names_in_little_room() -> None:
-    assert join_first_names(["a", "b", "c"], 2) == "a, b and 1 more"
+    assert join_first_names(["a", "b", "c"], 2) == "a, b, c"
+    assert join_first_names(["a", "b", "c", "d"], 2) == "a, b and 2 more"
     assert state_word("create_in_progress") == "CREATE…"
     assert zone_names(["eu-central-1a", "eu-central-1b"]) == {"eu-central-1a": "a", "eu-central-1b": "b"}
     assert zone_names(["", "dc"]) == {"": "–", "dc": "dc"}

@@ -127,8 +127,9 @@ async def test_a_key_is_made_with_what_was_corrected() -> None:
         await stage.sees_line("×", "is already in use")
         await _fill(stage, label="brand-new")
         await stage.pilot.press("ctrl+j")
-        await stage.sees("✓ Created brand-new", "Present on")
+        await stage.sees("✓ Done: Created brand-new", "Present on", "esc close")
         await stage.pilot.press("escape")
+        await stage.misses("esc close")
         await stage.sees("6 secret keys", "brand-new")
 
 
@@ -169,7 +170,7 @@ async def test_a_form_asks_again_when_the_time_for_changes_is_over() -> None:
         await stage.pilot.press("ctrl+j")
         await stage.sees("Allow changes for 10 min?")
         await stage.pilot.press("enter")
-        await stage.sees("✓ Created", "Present on")
+        await stage.sees("✓ Done: Created", "Present on")
 
 
 async def test_what_is_missing_is_said_and_escape_does_nothing() -> None:

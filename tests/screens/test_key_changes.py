@@ -96,7 +96,7 @@ async def test_escape_leaves_a_change_running(tmp_path, monkeypatch):
         await stage.pilot.press("escape")
         await stage.misses("Applying the plan")
         go.set()
-        await stage.sees("Done: ", "x shows the result")
+        await stage.sees("Done: ", "x details")
         assert not isinstance(stage.app.screen, ResultWindow)
         assert not world.tokens.held[HSMS[0]]
 

@@ -41,7 +41,7 @@ async def test_a_dead_hsm_leads_to_one_plan_for_its_repair(fault, size):
             await stage.settle()
             await stage.pilot.press("f")
             await stage.sees(f"Replace {scene.faulty} of orders because it has failed", "Create an HSM", "to confirm")
-            assert f"Without proof, {scene.faulty} is kept" in stage.text
+            assert f"Unless all keys can be listed, {scene.faulty} is kept" in stage.text
             assert not scene.cloud.purchases
 
 

@@ -28,7 +28,7 @@ FIXES = {
     f"team unlock {CLUSTER} --reason stale": "stale",
     "lab fault clear --all": "[x]",
     "config init": "Config init",
-    f"hsm remove {HSMS[0]}": "This cannot be undone",
+    f"hsm remove {HSMS[0]}": "Step 2 cannot be undone",
 }
 """A fix for each way in which a command is opened, and what is shown of it."""
 

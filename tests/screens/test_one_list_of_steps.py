@@ -208,8 +208,8 @@ async def test_the_time_of_a_plan_includes_its_wait_for_the_copy(tmp_path):
         async with staged(connect(), SIZE, start_on="overview", every=NEVER) as stage:
             await stage.enter("arm")
             await stage.enter(line)
-            await stage.sees_line("Wait until", "about 2 min")
-            await stage.sees_line("Time", "about 13 min")
+            await stage.sees_line("Wait for AWS to copy", "2 min")
+            await stage.sees_line("What happens", "about 13 min")
 
 
 @pytest.mark.parametrize(

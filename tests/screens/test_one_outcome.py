@@ -37,10 +37,8 @@ def refuse(*_, **__):
     raise Conflict("CreateHsm", "there is no capacity")
 
 
-@pytest.mark.parametrize(
-    ("outcome", "severity"), [("Done", "information"), ("Stopped", "warning"), ("Failed", "error")]
-)
-async def test_toast_event_and_row_have_one_text(outcome, severity, tmp_path):
+@pytest.mark.parametrize(("outcome", "sign"), [("Done", "✓"), ("Stopped", "▲"), ("Failed", "×")])
+async def test_result_event_and_row_have_one_text(outcome, sign, tmp_path):
     world = named_world(tmp_path)
     if outcome == "Failed":
         world.plane.create_hsm = refuse
@@ -57,8 +55,8 @@ async def test_toast_event_and_row_have_one_text(outcome, severity, tmp_path):
                 stage.app.session.fleet.runs[-1].stop_request.set()
             held.go_on()
         await stage.settle()
-        assert [toast.severity for toast in stage.app._notifications if toast.title == text] == [severity]
-        stage.app.clear_notifications()
+        await stage.sees_line(f"{sign} {text}")
+        stage.app.dismiss_results()
         for key in ("x", "8"):
             await stage.press(key)
             await stage.sees(text)

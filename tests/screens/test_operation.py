@@ -219,6 +219,7 @@ async def test_it_goes_on_wherever_one_looks_and_the_strip_says_so(tmp_path: Pat
         await stage.settle()
         await stage.sees_line("Done: Add 1 HSM")
         assert len(world.plane.held[CLUSTER].hsms) == 4
+        await stage.press("escape")
         assert not stage.app.screen.query("OperationStrip")
 
 

@@ -30,7 +30,7 @@ def addition(zones):
 
 def test_the_text_joins_a_request_and_its_wait_and_json_does_not():
     line = ("hsm", "add", "--count", "2", "--dry-run")
-    assert f"2 create an HSM in {ZONES[1]} (usually 6 min)" in hsmctl(World(), *line).out
+    assert f"2 create an HSM in {ZONES[1]}  6 min" in hsmctl(World(), *line).out
     assert "4 wait until" in hsmctl(World(), *line, "-o", "wide").out
     assert len(hsmctl(World(), *line, "-o", "json").document["data"]["steps"]) == 4
 
@@ -61,15 +61,13 @@ async def test_a_warning_stands_once_wherever_the_plan_is_scrolled(hsms):
         assert stage.text.count("Mind the gap") == 1
 
 
-async def test_a_final_step_is_repeated_only_when_it_is_out_of_sight():
+async def test_a_long_plan_keeps_its_final_step_in_sight():
     plan = addition(ZONES[:1])
     final = Step(action="erase", says="erase all", effect=Effect.DESTROY)
     other = Step(action="other", says="do something else")
     async with opened() as stage:
         await stage.app.push_screen(ConfirmWindow(replace(plan, steps=(final, *(*plan.steps, other) * 20))))
-        await stage.sees("Erase all. This cannot be undone", "pgdn")
-        await stage.settle()
-        assert "Step 1" not in stage.text
+        await stage.sees("▲ Erase all", "Step 1 cannot be undone: erase all", "pgdn")
         await stage.press("pagedown")
         await stage.sees("Step 1 cannot be undone")
 
@@ -101,8 +99,8 @@ async def test_growing_to_32_hsms_shows_the_size_the_time_and_the_limit_at_once(
     async with opened() as stage:
         stage.app.session.arming.arm()
         await stage.enter("scale 32")
-        await stage.sees_line("1–29 Create 29 HSMs in 3 AZs", "about")
-        await stage.sees("─ lab/eu-central-1 · Scale", "3 → 32", "Time", "maximum of 28", "► Every step")
+        await stage.sees_line("1–29 Create 29 HSMs in 3 AZs", "2 h")
+        await stage.sees("─ lab/eu-central-1 · Scale", "from 3 to 32", "about 2 h", "maximum of 28", "► Every step")
         assert "▼ more" not in stage.text
 
 

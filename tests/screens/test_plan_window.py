@@ -42,8 +42,8 @@ async def test_cost_warnings_and_irreversible_steps_are_in_sight_once() -> None:
     many = [step for number in range(30) for step in (_delete(f"hsm-{number}"), WAIT)]
     async with opened() as stage:
         for plan, final in (
-            (_plan(CREATE, _delete("hsm-a"), **priced), "Delete hsm-a. This cannot be undone"),
-            (_plan(CREATE, _delete("hsm-a"), *unlike, **priced), "2 Delete hsm-a. This cannot be undone"),
+            (_plan(CREATE, _delete("hsm-a"), **priced), "Step 2 cannot be undone"),
+            (_plan(CREATE, _delete("hsm-a"), *unlike, **priced), "Step 2 cannot be undone: delete hsm-a"),
             (_plan(*many, **priced), "30 steps cannot be undone, for hsm-0, hsm-1, hsm-2 and 27 more"),
         ):
             await stage.app.push_screen(ConfirmWindow(plan))
@@ -54,7 +54,7 @@ async def test_cost_warnings_and_irreversible_steps_are_in_sight_once() -> None:
             assert numbers[:3] == [1, 2, 3][: len(plan.steps)]
             stage.app.screen.action_page(9)
             await stage.pilot.pause()
-            await stage.sees_line("cannot be undone", "hsm-")
+            await stage.sees(final, "hsm-")
             assert [stage.text.count(text) for text in ("cannot be undone", "+1.60 USD")] == [1, 1]
             await stage.app.pop_screen()
 

@@ -14,7 +14,7 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.plan_rows import plan_rows
 from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
 from hsmctl.screens.state.words.plan_wording import PlanWording
-from hsmctl.screens.widgets.plan_text import first_warning_lines, step_lines
+from hsmctl.screens.widgets.plan_text import first_warning_lines, risk_lines
 
 pytestmark = pytest.mark.extended
 
@@ -54,8 +54,8 @@ def test_advice_names_the_field_and_not_the_option(fix, waiver, shown):
 
 def test_a_step_that_can_be_undone_for_some_days_says_so():
     step = Step(action="a", says="delete it", effect=Effect.DESTROY, undo_days=7)
-    [line] = step_lines(plan_rows([step]), {1: " 1 "}, 80)
-    assert line[-1][0] == "Delete it. This cannot be undone after 7 days."
+    [line] = risk_lines(plan_rows([step]), 80)
+    assert line[-1][0] == "Step 1 cannot be undone after 7 days"
 
 
 @pytest.mark.parametrize(("other_name", "shown"), [("billing", "orders"), ("orders", CLUSTER)])

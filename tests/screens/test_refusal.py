@@ -16,7 +16,7 @@ from hsmctl.screens.state.commands.command_list import ADD
 from hsmctl.screens.state.commands.plan_offer import PlanFix, PlanOffer
 from hsmctl.screens.state.words.plan_wording import PlanWording, with_fix_key
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
-from hsmctl.screens.widgets.plan_text import effect_lines
+from hsmctl.screens.widgets.plan_text import extent_heading
 from hsmctl.screens.widgets.refusal import Refusal
 from hsmctl.screens.widgets.tab_order import is_details
 from hsmctl.screens.widgets.window import TOO_EARLY
@@ -171,8 +171,8 @@ async def test_tab_leads_on_to_apply_and_shift_tab_back_to_the_details(step, key
 @pytest.mark.parametrize("in_lab", [False, True])
 def test_the_time_of_a_plan_in_the_lab_is_named_as_that_of_aws(in_lab):
     plan = replace(plan_with(), steps=(replace(DELETE, usual=timedelta(minutes=5)),) * 2)
-    shown = "".join(text for line in effect_lines(plan, 80, in_lab=in_lab) for text, _ in line)
-    assert ("on AWS, less in the lab" in shown) is in_lab
+    shown = "".join(text for text, _ in extent_heading("Steps", plan, 80, in_lab=in_lab))
+    assert ("min on AWS" in shown) is in_lab
 
 
 async def test_enter_never_waives():

@@ -43,7 +43,7 @@ async def test_one_plan_leads_to_green():
 @pytest.mark.parametrize("setting", ["key store", "plain"])
 async def test_one_plan_restores_the_service_and_keeps_a_dead_hsm(setting):
     with with_fault(is_dead, setting) as scene:
-        async with repairing(scene, f"Without proof, {scene.faulty} is kept") as stage:
+        async with repairing(scene, f"Unless all keys can be listed, {scene.faulty} is kept") as stage:
             await stage.sees("is kept beside its replacement")
         assert scene.faulty in scene.cluster.hsms
         assert len(scene.cluster.reached) == 3

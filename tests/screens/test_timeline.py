@@ -176,7 +176,7 @@ def test_events_are_told_in_words_and_a_failure_never_as_done() -> None:
     assert [event_title(each) for each in (*audit_log_events(HSMS[0], entries, NOW), refused)] == [
         "Could not log in",
         "Generated key 0x1c",
-        "Changed password of user ops",
+        "Changed the password of ops",
         "Could not delete user ops",
         "Could not delete HSM: AccessDenied",
     ]

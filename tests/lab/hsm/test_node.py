@@ -83,9 +83,12 @@ def test_a_refused_operation_keeps_the_connection(running: Running) -> None:
         with pytest.raises(HsmRefusal, match="Login failed"):
             line.ask("sign in", username="admin", password="wrong wrong")
         line.ask("login", user="ops_cu", password=PASSWORD, token={})
-        (key, *_), *_ = (batch["keys"] for batch in line.stream("key list"))
-        with pytest.raises(HsmRefusal, match="with its owner"):
-            line.ask("key share", reference=key["reference"], username="ops_cu")
+        refusals = []
+        for key in [key for batch in line.stream("key list") for key in batch["keys"]]:  # a pair, in any order
+            with pytest.raises(HsmRefusal) as refusal:
+                line.ask("key share", reference=key["reference"], username="ops_cu")
+            refusals.append(str(refusal.value))
+        assert any("with its owner" in refusal for refusal in refusals)
         token = running.folder.tokens / "ops_cu"
         with lock_token(token), pytest.raises(HsmRefusal, match="is locked"):
             line.ask("key set", reference=key["reference"], name="label", value="other")
