@@ -82,7 +82,7 @@ def test_a_second_cluster_with_an_offline_ca_outlasts_its_terminal(terminal):
     terminal.sees("Keep its CA in")
     terminal.press("Enter", "Enter", "Enter", "app2")
     terminal.sees("Client hosts +app2")
-    _review(terminal, "Cost +1 HSM", "buys 2 more HSMs")
+    _review(terminal, "Cost +1 HSM", "adds 2 more HSMs")
     terminal.press("C-j")
     terminal.sees("WAITING +Have your offline CA sign", seconds=_BRING_UP_SECONDS)
     terminal.hang_up()

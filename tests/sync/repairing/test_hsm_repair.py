@@ -446,7 +446,7 @@ def test_if_the_new_hsm_lacks_the_key_too_it_stops_and_later_goes_on(incident):
     incident.assert_stopped(incident.repair(), "the new HSM is billed too; the hold stays", bought=1)
     incident.assert_stopped(incident.repair(), "the new HSM lacks a key too", bought=1)
     *_, new_id = incident.cluster.hsms
-    assert "buys only one HSM" in incident.run(f"hsm replace {new_id} --repair --dry-run").err
+    assert "adds only one HSM" in incident.run(f"hsm replace {new_id} --repair --dry-run").err
     assert incident.is_held
     incident.cluster.repair("kek-1")
     incident.sleep(6 * MINUTE)
@@ -1063,7 +1063,7 @@ def test_a_dead_hsm_stays_if_its_replacement_dies_too(incident):
     incident.after_joining = die
     incident.assert_stopped(incident.repair(), "deleted nothing", bought=1)
     incident.sleep(6 * MINUTE)
-    incident.assert_stopped(incident.repair(), "buys only one HSM", bought=1)
+    incident.assert_stopped(incident.repair(), "adds only one HSM", bought=1)
 
 
 def test_if_all_hsms_are_dead_two_must_work_before_one_is_deleted(incident):
