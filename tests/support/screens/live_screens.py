@@ -2,10 +2,12 @@
 
 import asyncio
 import json
+import os
+import subprocess
 import sys
+from pathlib import Path
 from typing import NamedTuple
 
-from support.forked_runs import start
 from support.screens.stage import NEVER, staged
 
 from hsmctl.base.errors import UsageError
@@ -26,15 +28,15 @@ class SeenScreen(NamedTuple):
 
 
 def seen_screens(*names: str, size: tuple[int, int] = (120, 40)) -> list[SeenScreen]:
-    """Start the UI in the environment's context, and open these screens one after the other."""
+    """Start the UI in the environment's context, and open these screens one after the other.
 
-    def work() -> int:
-        sys.stdout.write(json.dumps(asyncio.run(_visit(names, size))) + "\n")
-        return 0
-
-    ended = start(work)()
-    assert ended.code == 0, ended.text
-    return [SeenScreen(*screen) for screen in json.loads(ended.out)]
+    It gets a new process, because a fork would inherit the thread pools of earlier tests without their threads.
+    """
+    command = [sys.executable, "-m", __name__, json.dumps([names, size])]
+    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
+    ended = subprocess.run(command, capture_output=True, text=True, check=False, env=environment)
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    return [SeenScreen(*screen) for screen in json.loads(ended.stdout)]
 
 
 async def _visit(names: tuple[str, ...], size: tuple[int, int]) -> list[SeenScreen]:
@@ -53,3 +55,8 @@ async def _visit(names: tuple[str, ...], size: tuple[int, int]) -> list[SeenScre
 
 def _refuse(prompt: Prompt) -> Secret:
     raise UsageError(str(prompt), "looking at a screen needs no password")
+
+
+if __name__ == "__main__":
+    screen_names, screen_size = json.loads(sys.argv[1])
+    sys.stdout.write(json.dumps(asyncio.run(_visit(tuple(screen_names), tuple(screen_size)))))
