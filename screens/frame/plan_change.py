@@ -174,7 +174,7 @@ async def _wait_for_result(app: SessionApp, window: WaitWindow, change: Coroutin
     """Wait for a change of keys, so that the next keys act on the new list. Escape leaves it running."""
     applying = _start_in_background(app, change)
     window.say("Applying the plan", "esc leaves it running")
-    await window.wait(_wait_for_workers([applying]))
+    await window.wait(asyncio.shield(_wait_for_workers([applying])))
 
 
 async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation: Operation) -> None:
