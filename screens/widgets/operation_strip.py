@@ -61,9 +61,8 @@ def result_lines(results: Sequence[ChangeNotice], width: int) -> list[Spans]:
     if not results:
         return []
     explained = next((result for result in reversed(results) if result.lines), results[-1])
-    keys: Spans = ("x", TextRole.KEY), (" details  ", TextRole.MUTED), ("esc", TextRole.KEY), (" close", TextRole.MUTED)
-    if explained.is_resumable:
-        keys = ("x f", TextRole.KEY), (" resume  ", TextRole.MUTED), *keys
+    offer = " details, and resume  " if explained.is_resumable else " details  "
+    keys: Spans = ("x", TextRole.KEY), (offer, TextRole.MUTED), ("esc", TextRole.KEY), (" close", TextRole.MUTED)
     lines: list[Spans] = []
     for result in results:
         lines += wrap_spans((sign(result.mark), (f" {result.verdict}", TextRole.STRONG)), width)

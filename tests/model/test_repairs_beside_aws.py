@@ -139,7 +139,7 @@ def test_the_plan_names_the_ending_and_a_colleagues_hsm_stays():
     with with_fault(is_dead, "plain") as scene:
         when_bought(scene, add_and_replace)
         ran = scene.change(scene.repair_line)
-        assert "if AWS replaces it first, delete the new HSM" in ran.err
+        assert "If AWS replaces it first, the new HSM is deleted" in ran.err
         assert ran.code == 0
         assert states(scene) == [HsmState.ACTIVE] * 4
 
@@ -383,7 +383,7 @@ def test_the_deletion_of_the_repairs_hsm_says_what_cannot_be_checked():
     with with_fault(is_dead, "key store") as scene:
         when_bought(scene, let_aws_replace)
         ran = scene.change(scene.repair_line)
-        assert "the keys of kmsuser were not listed" in ran.err.partition("has taken the place of")[2]
+        assert "the keys of kmsuser were not listed" in ran.err.partition("    AWS has replaced ")[2]
 
 
 def test_an_operation_whose_plan_did_not_name_the_ending_only_prints_the_removal():

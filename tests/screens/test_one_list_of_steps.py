@@ -208,7 +208,7 @@ async def test_the_time_of_a_plan_includes_its_wait_for_the_copy(tmp_path):
         async with staged(connect(), SIZE, start_on="overview", every=NEVER) as stage:
             await stage.enter("arm")
             await stage.enter(line)
-            await stage.sees_line("Wait for AWS to copy", "2 min")
+            await stage.sees_line("Wait until", "2 min")
             await stage.sees_line("What happens", "about 13 min")
 
 
@@ -244,7 +244,7 @@ async def test_all_places_name_the_same_step(change, nouns, stopped_in, effects,
                     await stage.pilot.press("ctrl+j")
                     await stage.sees("stopping")
                 held.go_on()
-            await stage.sees("Stopped: ", "f resumes it")
+            await stage.sees("Stopped: ", "x details, and resume")
             await stage.settle()
             texts = await texts_of(stage, nouns)
             stopped_at = assert_one_step(texts, plan)

@@ -85,6 +85,8 @@ class Step:
     """For a step that destroys: the command that undoes it, such as `mtls release`, if there is one."""
     short: str = ""
     """What it does without its conditions and details. It is shown if `says` is too long."""
+    risk: str = ""
+    """A sentence about what else it may destroy, which the operator confirms too."""
     stage: str = ""
     """The name of the part of a long plan that it belongs to. Such a plan is shown by `rows_by_stage`."""
 

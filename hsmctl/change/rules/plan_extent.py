@@ -38,12 +38,17 @@ def _sizes(plan: Plan) -> list[int]:
 
 
 def risk_sentences(rows: Iterable[PlanRow]) -> list[str]:
-    """Return a sentence such as `Step 3 cannot be undone` for each way in which these rows are final."""
+    """Return a sentence such as `Step 3 cannot be undone` for each way in which these rows are final.
+
+    The further risks of their steps follow.
+    """
+    risks: list[str] = []
     numbers: defaultdict[str, dict[str, None]] = defaultdict(dict)
     for row in rows:
         if row.step.effect is Effect.DESTROY:
             numbers[finality(row.step.undo_days, row.step.undone_by)][str(row.number)] = None
-    return [f"{_steps_named(list(alike))} {words}" for words, alike in numbers.items()]
+            risks += filter(None, [row.step.risk])
+    return [*(f"{_steps_named(list(alike))} {words}" for words, alike in numbers.items()), *risks]
 
 
 def _steps_named(numbers: list[str]) -> str:
