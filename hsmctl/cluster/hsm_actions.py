@@ -590,10 +590,7 @@ def catch_up_step(cluster: Cluster, replaced: str) -> Step:
     """
     remaining = [hsm.hsm_id for hsm in cluster.active_hsms if hsm.hsm_id != replaced] or [replaced]
     wait = WaitForCounts(cluster=cluster.cluster_id, replaced=replaced, remaining=tuple(remaining))
-    return wait.step(
-        "wait until the new HSM holds as many token keys as those that remain",
-        short="wait until the new HSM has all keys",
-    )
+    return wait.step("wait until the new HSM holds as many token keys as those that remain")
 
 
 def remove_steps(

@@ -230,7 +230,7 @@ class KeyPlanner:
             if integration.library is HsmLibrary.SUNPKCS11 and not self.options.certificates.csr_folder:
                 says = f"store the certificate of {key.label} with the key, replacing any with the same label and id"
                 yield StoreCertificate(key=key.label).step(
-                    says, short=f"store the certificate of {key.label} with the key"
+                    says, short=f"store or replace the certificate of {key.label}"
                 )
 
     def _find_key(self, integration: Integration, name: str) -> ServiceKey:

@@ -10,11 +10,12 @@ from support.model.judge import Change
 from support.screens.stage import NEVER, staged
 from support.world import NOW
 
+from hsmctl.app.form_fields import ResultSummary
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.change.rules.plan import Plan
 from hsmctl.screens.state.content.events import event_title, read_events, with_cluster_name
-from hsmctl.screens.state.facts.change_notice import notice_of_run
+from hsmctl.screens.state.facts.change_notice import notice_of_run, notice_of_summary
 from hsmctl.screens.state.facts.running_change import RunningChange
 
 pytestmark = pytest.mark.extended
@@ -144,3 +145,9 @@ def test_a_result_has_the_words_of_a_hint_but_no_command(hint, shown):
     plan = Plan(title="add 1 HSM", region="", account="", made_at=NOW, cluster_id=None, steps=())
     run = RunningChange(plan=plan, began=NOW, ended=NOW, error=Unreachable("AWS", "no answer", hint))
     assert notice_of_run(run).lines == ("AWS: no answer", *shown)
+
+
+def test_a_result_keeps_a_warning_that_names_an_option():
+    warning = "▲ The key ends with this session, because of --session"
+    summary = ResultSummary(headline="New key", facts=(), notes=(warning, "Use --label to name it"))
+    assert notice_of_summary(summary).lines == (warning,)

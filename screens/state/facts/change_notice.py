@@ -40,10 +40,10 @@ def notice_of_run(run: RunningChange) -> ChangeNotice:
     if (test := run.results.get(PASSWORD_TEST, LOGIN_WORKS)) != LOGIN_WORKS and not run.error:
         mark = Mark.ATTENTION
         lines.append(f"The password is set; {test}")
-    lines.append(capital(run.results.get(SUMMARY, "")))
     if run.risk:
         mark = Mark.BAD
-        lines.append(run.risk)
+        lines.insert(0, run.risk)
+    lines.append(capital(run.results.get(SUMMARY, "")))
     if run.was_stopped:
         lines += (run.billing, "" if run.is_resumable else run.how_to_continue)
     elif run.error:
@@ -58,11 +58,13 @@ def notice_of_run(run: RunningChange) -> ChangeNotice:
 def notice_of_summary(summary: ResultSummary) -> ChangeNotice:
     """Return the result of a change that needs no plan, such as a new key."""
     facts = " · ".join(f"{name} {value}" for name, value in summary.facts if value and name in _MAIN_FACTS)
-    has_warning = any(note.startswith((Mark.ATTENTION.glyph, Mark.BAD.glyph)) for note in summary.notes)
+    warnings = [note for note in summary.notes if note.startswith((Mark.ATTENTION.glyph, Mark.BAD.glyph))]
+    # A warning that cannot be said without its command is shown whole.
+    notes = [_in_words(note) or (note if note in warnings else "") for note in summary.notes]
     return ChangeNotice(
-        Mark.ATTENTION if has_warning else summary.mark,
+        Mark.ATTENTION if warnings else summary.mark,
         printable(outcome_text(ChangeState.DONE, summary.headline)),
-        tuple(filter(None, (printable(facts), *map(_in_words, summary.notes)))),
+        tuple(filter(None, (printable(facts), *notes))),
     )
 
 
